@@ -10,107 +10,84 @@ package bootagent
 
 import (
 	"context"
-	"crypto"
 	"errors"
 	"io"
 	"log/slog"
 	"math"
-	"net/netip"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/bootagent/internal/containers"
 	"github.com/samara-hpc/samara/bootagent/internal/host"
-	"github.com/samara-hpc/samara/bootagent/internal/logs"
 	"github.com/samara-hpc/samara/bootagent/internal/pivot"
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/disk/disksetup"
-	"github.com/samara-hpc/samara/internal/disk/erase"
-	"github.com/samara-hpc/samara/internal/swarm/download"
 )
 
-// An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
-// runs beside them: until enrolled is closed it reads cmdline and timeline only.
+// An agent takes a node through one boot. It owns the features, which features.go connects and lists, and runs the
+// steps one after another in one goroutine. The reporter runs beside them: until enrolled is closed it reads only
+// cmdline, timeline and the session's source address.
 type agent struct {
 	log      *slog.Logger
 	timeline *timeline
+	runner   step.Runner
 	cmdline  cmdline.Args
+	machine  machine
+	program  program
+	dir      string // holds the image file, and the enrollment until the root is switched
+	newRoot  string // is where the image is mounted before it becomes the root
 
-	ownsMachine bool   // dir is a tmpfs that the agent mounts, and the agent may set the clock
-	ownsProcess bool   // a peer may limit the memory of its process, as the agent of a machine does
-	dir         string // holds the image file, and the enrollment until the root is switched
-	root        string // where the image is mounted before it becomes the root
-
-	program program
-
-	supervisor *stage1.SupervisorClient              // of PID 1
-	network    func(context.Context) (string, error) // configureNetwork, or a test's
+	supervisor *stage1.SupervisorClient              // talks to PID 1
+	network    func(context.Context) (string, error) // is configureNetwork, or a test's
 	iface      bootnet.Interface                     // see setInterface
-	source     atomic.Pointer[netip.Addr]            // its Lease.Source, for other goroutines; never nil
-
-	key        crypto.Signer
-	clock      clock
-	dialer     dialer                   // bootnet.DialPrivileged, or a test's
-	client     *client.Client           // of the controllers
-	pins       atomic.Pointer[[]string] // of the CAs that controllers may have: that of the command line, then those that came with the certificate
 	manifest   fleet.Manifest
-	renewAt    time.Time     // when to renew the certificate; keepCertificate has it after the enrollment
-	renewNow   chan struct{} // has a value when a controller wants it renewed earlier
-	rejections int           // of the enrollment, by controllers
-	enrolled   chan struct{} // closed once client and manifest are final
+	rejections int           // counts how often controllers have rejected the enrollment
+	enrolled   chan struct{} // is closed once the certificate and the manifest are set
+	policy     policy        // is the one that the kernel has loaded
 
-	crash  crash // of the kernel before
-	disks  disks
-	image  image
-	files  nodeFiles
-	policy policy // that the kernel has
-	health health
-	faults faultWatch
-	drain  drain
-	wiping wiping
-	resets linkResets
-	bmc    bmcWriter
-
-	inventory inventory
-	parts     machineParts
-
-	secureBoot secureBootWatch
-
-	prefetch prefetch
-
+	features   []feature
+	admission  admission
+	bmc        bmcWriter
+	checker    healthChecker
 	containers containers.Storage
+	crash      crash
+	disks      disks
+	drain      drain
+	faults     faultWatch
+	files      nodeFiles
+	flash      flasher
+	hardware   hardwareWatch
+	health     health
+	image      image
+	inventory  inventory
+	kubernetes kubernetesWorker
+	parts      machineParts
+	prefetch   prefetch
+	reboots    reboots
+	resets     linkResets
+	root       rootMount
+	seeding    seeding
+	session    session
+	wakeUps    wakeUpListener
+	wiping     wiping
 
-	healthyFile string                          // exists once the node has passed its health checks
-	allowlist   atomic.Pointer[fleet.Allowlist] // who may take part in the swarm, as a controller last sent it; never nil
-	refusals    refusals
-	seeding     *seeding
-	rebooting   atomic.Bool // a controller has asked for it
-	rebootLock  sync.Mutex  // held while a reboot or an update of firmware begins, since each excludes the other
-
-	rebootsItself atomic.Bool   // a command on the node has begun a reboot
-	powersOff     atomic.Bool   // its init has begun to shut it down for good
-	answersProbes atomic.Bool   // listenForWakeUps has opened its port
-	peerConnected chan struct{} // has a value after the swarm has admitted a peer
-
-	previous  *client.Client // in a soft reboot until it has enrolled: with the certificate of the boot before
-	successor *agent         // that takes over for a soft reboot; set before stop is called
-
-	runningLayout fleet.DiskLayout // in a soft reboot: that of the boot before
-	pivot         *pivot.Reboot    // is set if this boot is a soft reboot from a systemd older than 254
+	// These fields are for soft reboots.
+	successor     *agent           // takes over; it is set before stop is called
+	previous      *client.Client   // has the certificate of the boot before, until this one has enrolled
+	runningLayout fleet.DiskLayout // is the layout of the boot before
+	pivot         *pivot.Reboot    // is set if the boot before has a systemd older than 254
 
 	stop       context.CancelFunc // ends this boot's agent
-	goroutines sync.WaitGroup     // that close waits for
+	goroutines sync.WaitGroup     // has the goroutines that close waits for
 }
 
 // A program is the agent's own file, which machines that boot fetch from it. RunPeer has none.
@@ -119,32 +96,32 @@ type program struct {
 	file   *io.SectionReader
 }
 
-func newAgent(log *slog.Logger, dir string) *agent {
+func newAgent(log *slog.Logger, dir, newRoot string) *agent {
 	t := newTimeline()
-	a := &agent{log: log, timeline: t, dir: dir, root: stage1.NewRoot, stop: func() {}, seeding: newSeeding(log, t), enrolled: make(chan struct{}), renewNow: make(chan struct{}, 1), health: health{changed: make(chan fleet.HealthChecks, 1)},
-		healthyFile: "/run/samara/healthy"}
-	a.health.wake, a.drain.busy = make(chan struct{}, 1), make(chan struct{}, 1)
-	a.peerConnected = make(chan struct{}, 1)
-	a.prefetch.changed, a.prefetch.memory = make(chan struct{}, 1), download.Memory
-	a.faults.machine = machine{root: "/", systemctl: systemctl}
-	a.disks.verify = disksetup.Verify
-	a.allowlist.Store(&fleet.Allowlist{})
-	a.files.orders = make(chan fleet.ReportResponse, 1)
+	a := &agent{
+		log:      log,
+		timeline: t,
+		runner:   step.Runner{Log: log, OnDone: t.stepDone, OnFailure: func(reason string) { t.setFailure(reason) }},
+		machine:  machine{root: "/", systemctl: systemctl},
+		dir:      dir,
+		newRoot:  newRoot,
+		enrolled: make(chan struct{}),
+		stop:     func() {},
+	}
 	a.network = a.configureNetwork
-	a.wiping.erase = erase.Drive
-	a.bmc.apply = writeLocalBMC
-	a.dialer = bootnet.DialPrivileged
+	a.connectFeatures()
+	a.features = a.listFeatures()
 	a.setInterface(bootnet.Interface{})
 	return a
 }
 
 // Run boots this node from where the first stage left it, and then seeds its image until ctx ends.
 func Run(ctx context.Context, log *slog.Logger, h stage1.Handoff) error {
-	a := newAgent(log, workDir)
+	a := newAgent(log, workDir, stage1.NewRoot)
 	if err := a.takeOver(h); err != nil {
 		return err
 	}
-	a.loadFlash()
+	a.flash.load()
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
 		return err
@@ -152,7 +129,7 @@ func Run(ctx context.Context, log *slog.Logger, h stage1.Handoff) error {
 	defer self.Close()
 	a.program = program{h.Agent.Digest, io.NewSectionReader(self, 0, h.Agent.Size)}
 	err = a.run(ctx, func(ctx context.Context) error {
-		return a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.bootSteps()...)
+		return a.runner.OnMachine(a.cmdline.Rescue).Run(ctx, a.bootSteps()...)
 	})
 	for a.successor != nil && ctx.Err() == nil {
 		a = a.successor
@@ -169,7 +146,7 @@ func (a *agent) takeOver(h stage1.Handoff) (err error) {
 	if a.cmdline, err = cmdline.Read(); err != nil {
 		return err
 	}
-	a.ownsMachine = true
+	a.machine.owned = true
 	a.setInterface(h.Interface)
 	detail := ""
 	if h.PreviousExit != "" {
@@ -186,13 +163,13 @@ func (a *agent) takeOver(h stage1.Handoff) (err error) {
 
 // applyCmdline takes the controllers and their time from the kernel command line.
 func (a *agent) applyCmdline() error {
-	a.client = a.newClient(a.cmdline.Controllers, a.cmdline.Pin)
+	a.session.trust(a.cmdline.Controllers, a.cmdline.Pin)
 	if !a.cmdline.Time.IsZero() {
 		up, err := uptime()
 		if err != nil {
 			return err
 		}
-		a.clock.setTime(a.cmdline.Time.Add(up))
+		a.session.clock.setTime(a.cmdline.Time.Add(up))
 	}
 	return nil
 }
@@ -201,32 +178,14 @@ func (a *agent) applyCmdline() error {
 func (a *agent) run(ctx context.Context, boot func(context.Context) error) error {
 	ctx = a.start(ctx)
 	defer a.close()
-	forwarder := logs.New(a.log, a.client, a.root == host.NextRoot)
-	forwarder.Begin()
-	a.goroutines.Go(func() { forwarder.FollowKernel(ctx) })
-	a.goroutines.Go(func() {
-		select {
-		case <-a.enrolled:
-			forwarder.Send(ctx)
-		case <-ctx.Done():
-		}
-	})
 	if err := boot(ctx); err != nil {
 		return err
 	}
-	a.goroutines.Go(func() { forwarder.FollowJournal(ctx) })
-	a.goroutines.Go(func() { a.watchForReboot(ctx) })
-	a.goroutines.Go(func() { a.keepFiles(ctx) })
-	a.goroutines.Go(func() { a.tidyRoot(ctx) })
-	a.goroutines.Go(func() { a.containers.RemoveOldStores(ctx) })
-	a.startBMC(ctx)
-	if err := a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
+	a.startFeatures(ctx, afterSwitch)
+	if err := a.runner.OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
 		return err
 	}
-	a.goroutines.Go(func() { a.keepHealth(ctx) })
-	if a.manifest.Kubernetes {
-		a.goroutines.Go(func() { a.joinKubernetes(ctx) })
-	}
+	a.startFeatures(ctx, afterReady)
 	a.runResident(ctx, true)
 	return nil
 }
@@ -235,16 +194,15 @@ func (a *agent) run(ctx context.Context, boot func(context.Context) error) error
 func (a *agent) start(ctx context.Context) context.Context {
 	ctx, a.stop = context.WithCancel(ctx)
 	a.goroutines.Go(func() { a.runReporter(ctx) })
-	a.goroutines.Go(func() { a.keepCertificate(ctx) })
-	a.goroutines.Go(func() { a.listenForWakeUps(ctx) })
-	if a.ownsMachine {
-		a.goroutines.Go(func() { a.watchLinks(ctx) })
-	}
+	a.startFeatures(ctx, atStart)
+	a.goroutines.Go(func() {
+		select {
+		case <-a.enrolled:
+			a.startFeatures(ctx, afterEnrollment)
+		case <-ctx.Done():
+		}
+	})
 	return ctx
-}
-
-func (a *agent) runner() step.Runner {
-	return step.Runner{Log: a.log, OnDone: a.timeline.stepDone, OnFailure: func(reason string) { a.timeline.setFailure(reason) }}
 }
 
 // bootSteps returns the steps in the initramfs.
@@ -258,17 +216,17 @@ func (a *agent) bootSteps() []step.Step {
 func (a *agent) fetchSteps() []step.Step {
 	return []step.Step{
 		a.enrollStep(),
-		a.partitionStep(),
-		{Name: "download the image", Phase: fleet.PhaseVerified, Do: a.fetchImage},
+		a.disks.partitionStep(),
+		{Name: "download the image", Phase: fleet.PhaseVerified, Do: a.image.fetch},
 	}
 }
 
 // mountSteps returns the steps from a verified image to a complete root.
 func (a *agent) mountSteps() []step.Step {
 	return []step.Step{
-		{Name: "mount the image", Do: a.mountRoot},
-		a.formatStep(),
-		a.withDiskSummary(step.Step{
+		{Name: "mount the image", Do: a.root.mount},
+		a.disks.formatStep(),
+		a.disks.withSummary(step.Step{
 			Name:    "write node files",
 			Phase:   fleet.PhaseMounted,
 			Timeout: nodeFilesTimeout,
@@ -281,17 +239,17 @@ func (a *agent) mountSteps() []step.Step {
 func (a *agent) readySteps() []step.Step {
 	steps := []step.Step{
 		{Name: "wait for the image's init", Phase: fleet.PhaseBooted, Do: a.finishBoot},
-		{Name: "check the node's health", Do: a.checkHealth},
+		{Name: "check the node's health", Do: a.checker.checkHealth},
 	}
 	if a.manifest.Undrain != "" {
-		steps = append(steps, a.undrainStep())
+		steps = append(steps, a.drain.undrainStep())
 	}
 	last := &steps[len(steps)-1]
 	do := last.Do
 	last.Phase, last.Do = fleet.PhaseReady, func(ctx context.Context) (string, error) {
 		detail, err := do(ctx)
 		if err == nil {
-			a.offerPrefetch() // a ready node without that is taken for one of an earlier release
+			a.prefetch.offer() // a ready node without that is taken for one of an earlier release
 		}
 		return detail, err
 	}
@@ -306,7 +264,7 @@ func (a *agent) enrollStep() step.Step {
 // configureNetwork asks a DHCP server for the machine's address, and configures the boot interface if the agent owns the machine.
 func (a *agent) configureNetwork(ctx context.Context) (_ string, err error) {
 	var iface bootnet.Interface
-	if port := bootnet.PortOf(a.cmdline); a.ownsMachine {
+	if port := bootnet.PortOf(a.cmdline); a.machine.owned {
 		iface, err = port.Renew(ctx, a.iface)
 	} else {
 		iface, err = port.RequestLease(ctx, a.iface.Name)
@@ -321,7 +279,7 @@ func (a *agent) configureNetwork(ctx context.Context) (_ string, err error) {
 // setInterface sets the boot interface, and with it the address from which the agent connects.
 func (a *agent) setInterface(iface bootnet.Interface) {
 	a.iface = iface
-	a.source.Store(new(iface.Lease.Source()))
+	a.session.source.Store(new(iface.Lease.Source()))
 }
 
 // close ends the agent's goroutines, and closes what the steps opened.
@@ -339,27 +297,23 @@ func (a *agent) close() {
 	if a.files.root != nil {
 		a.files.root.Close() // after a soft reboot, this is the last hold on the image
 	}
-	if a.client != nil {
-		a.client.Close()
-	}
+	a.session.client.Close()
 }
 
 // runResident seeds the image until ctx ends, if wanted with low priority. Reports continue.
 func (a *agent) runResident(ctx context.Context, lowPriority bool) {
 	var err error
 	switch {
-	case a.ownsMachine:
+	case a.machine.owned:
 		err = limitResources(true)
-		a.goroutines.Go(func() { a.adjustPriority(ctx) })
 	case lowPriority: // a peer shares its machine, whose load says nothing about it
 		err = errors.Join(limitResources(true), host.SetPriority(true))
 	}
 	if err != nil {
 		a.log.Warn("cannot lower agent priority", "err", err)
 	}
-	a.goroutines.Go(func() { a.keepPrefetch(ctx) })
-	client, _ := a.image.current()
-	a.seeding.run(ctx, client, &nodeChecks{})
+	a.startFeatures(ctx, whileResident)
+	<-ctx.Done()
 }
 
 // Limits on a resident agent.

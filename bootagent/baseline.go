@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -19,15 +18,15 @@ type baselineState struct {
 	settled bool // the boot no longer waits; until then, failure may be about the firmware of the boot before
 }
 
-// setBaseline records the verdict in a response. hadParts is whether its report identified the machine's parts.
-func (h *health) setBaseline(r fleet.ReportResponse, hadParts bool) {
+// applyBaseline records the verdict in a response.
+func (h *health) applyBaseline(_ context.Context, r response) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	was := h.baseline
 	now := baselineState{settled: was.settled}
 	if r.Health.Baseline {
 		now.failure = r.Baseline.Failure
-		now.settled = was.settled || hadParts && !r.Baseline.Provisional
+		now.settled = was.settled || r.report.Health.Parts != "" && !r.Baseline.Provisional
 	}
 	endsQuarantine := was.settled && was.failure != "" && now.failure == ""
 	if now != was && (!r.Stale || !endsQuarantine) { // a controller that lags may not know of the baseline
@@ -62,14 +61,14 @@ func (h *health) baselineFailure() string {
 }
 
 // awaitBaseline triggers reports while the boot waits for a verdict, and ends the wait after baselineTimeout.
-func (a *agent) awaitBaseline(ctx context.Context) {
+func (h *health) awaitBaseline(ctx context.Context) {
 	for began := time.Now(); time.Since(began) < baselineTimeout; {
 		if retry.Sleep(ctx, baselineRetry) != nil {
 			return
 		}
-		if a.health.awaitsBaseline() {
-			a.timeline.notify()
+		if h.awaitsBaseline() {
+			h.timeline.notify()
 		}
 	}
-	a.health.settleBaseline()
+	h.settleBaseline()
 }

@@ -14,9 +14,12 @@ const oldBIOS = "bios is 2.1.7 instead of 2.3.5"
 func (n *watchedNode) judge(v fleet.BaselineVerdict, stale bool) {
 	policy := fleet.HealthPolicy{Baseline: true, Drain: n.logs("drain"), Undrain: n.logs("undrain")}
 	r := fleet.ReportResponse{Health: policy, Baseline: v, Stale: stale}
-	n.health.setBaseline(r, n.report().Health.Parts != "")
-	n.applyResponse(n.ctx, r)
+	n.apply(n.ctx, n.report(), r)
 	synctest.Wait()
+}
+
+func (n *watchedNode) applyOnlyBaseline(r fleet.ReportResponse) {
+	n.health.applyBaseline(n.ctx, response{r, new(n.report())})
 }
 
 func (n *watchedNode) wantMismatch(when string, want bool) {
@@ -74,7 +77,7 @@ func TestARunningNodeFollowsEachVerdict(t *testing.T) {
 		n.judge(fleet.BaselineVerdict{Failure: oldBIOS, Provisional: true}, false)
 		n.want("after a failure", "quarantined ready drain")
 		n.judge(fleet.BaselineVerdict{}, true)
-		n.health.setBaseline(fleet.ReportResponse{Stale: true}, true)
+		n.applyOnlyBaseline(fleet.ReportResponse{Stale: true})
 		n.want("after the answers of controllers that lag", "quarantined ready drain")
 		n.wantMismatch("after the answers of controllers that lag", true)
 
@@ -88,7 +91,7 @@ func TestARunningNodeFollowsEachVerdict(t *testing.T) {
 		n.pass()
 		n.wantMismatch("without the fault", true)
 
-		n.health.setBaseline(fleet.ReportResponse{Baseline: fleet.BaselineVerdict{Failure: oldBIOS}}, true)
+		n.applyOnlyBaseline(fleet.ReportResponse{Baseline: fleet.BaselineVerdict{Failure: oldBIOS}})
 		n.want("after the policy has ended", "healthy ready drain undrain")
 		n.wantMismatch("after the policy has ended", false)
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,39 +29,46 @@ var bmcBackoff = retry.Backoff{Base: 20 * time.Second, Max: 5 * time.Minute}
 
 // A bmcWriter carries out the manifest's order for the BMC.
 type bmcWriter struct {
-	apply  func(context.Context, fleet.BMCOrder) (bmcsetup.Result, error) // writeLocalBMC, or a test's
-	status atomic.Pointer[fleet.BMCReport]
+	log      *slog.Logger
+	timeline *timeline
+	manifest *fleet.Manifest
+	machine  *machine
+	apply    func(context.Context, fleet.BMCOrder) (bmcsetup.Result, error) // writeLocalBMC, or a test's
+
+	status atomic.Pointer[fleet.BMCReport] // is nil unless begin has accepted an order
 }
 
-func (w *bmcWriter) report() fleet.BMCReport {
-	if r := w.status.Load(); r != nil {
-		return *r
-	}
-	return fleet.BMCReport{State: fleet.BMCUntouched}
+func (w *bmcWriter) addTo(r *fleet.Report) {
+	r.BMC = *cmp.Or(w.status.Load(), &fleet.BMCReport{State: fleet.BMCUntouched})
 }
 
-// startBMC configures the BMC in the background, so that a missing or slow one does not delay the boot. It waits for
-// the image's init, which may load the drivers, and under SELinux decides the domain of modprobe.
-func (a *agent) startBMC(ctx context.Context) {
-	if order := a.manifest.BMC; order != nil && a.ownsMachine {
-		a.bmc.status.Store(&fleet.BMCReport{State: fleet.BMCWriting})
-		a.goroutines.Go(func() {
-			for !a.timeline.hasReached(fleet.PhaseBooted) {
-				if retry.Sleep(ctx, time.Second) != nil {
-					return
-				}
-			}
-			a.writeBMC(ctx, *order)
-		})
+// begin accepts the order, so that the node cannot report ready with a BMC that looks untouched.
+func (w *bmcWriter) begin() {
+	if w.manifest.BMC != nil && w.machine.owned {
+		w.status.Store(&fleet.BMCReport{State: fleet.BMCWriting})
 	}
 }
 
-// writeBMC tries an order until it succeeds, for a limited time, and reports the result of each attempt.
-func (a *agent) writeBMC(ctx context.Context, order fleet.BMCOrder) {
+// run configures the BMC beside the boot, so that a missing or slow one does not delay it. It waits for the image's
+// init, which may load the drivers, and under SELinux decides the domain of modprobe.
+func (w *bmcWriter) run(ctx context.Context) {
+	if w.status.Load() == nil {
+		return
+	}
+	for !w.timeline.hasReached(fleet.PhaseBooted) {
+		if retry.Sleep(ctx, time.Second) != nil {
+			return
+		}
+	}
+	w.write(ctx, *w.manifest.BMC)
+}
+
+// write tries an order until it succeeds, for a limited time, and reports the result of each attempt.
+func (w *bmcWriter) write(ctx context.Context, order fleet.BMCOrder) {
 	var changed []string
 	for failures := 0; ; failures++ {
 		attempt, cancel := context.WithTimeoutCause(ctx, bmcTimeout, fmt.Errorf("no result after %s", bmcTimeout))
-		done, err := a.bmc.apply(attempt, order)
+		done, err := w.apply(attempt, order)
 		if cancel(); ctx.Err() != nil {
 			return
 		}
@@ -69,12 +77,12 @@ func (a *agent) writeBMC(ctx context.Context, order fleet.BMCOrder) {
 		r := fleet.BMCReport{State: fleet.BMCVerified, Changed: strings.Join(changed, ", "), Channel: done.Channel}
 		r.KnowsIPv6 = true
 		if err == nil {
-			a.log.Info("the BMC is configured", "channel", r.Channel, "changed", cmp.Or(r.Changed, "nothing"))
-		} else if r.State, r.Failure = fleet.BMCFailed, clip(err.Error()); r.Failure != a.bmc.report().Failure {
-			a.log.Warn("cannot configure the BMC", "err", err)
+			w.log.Info("the BMC is configured", "channel", r.Channel, "changed", cmp.Or(r.Changed, "nothing"))
+		} else if r.State, r.Failure = fleet.BMCFailed, clip(err.Error()); r.Failure != w.status.Load().Failure {
+			w.log.Warn("cannot configure the BMC", "err", err)
 		}
-		a.bmc.status.Store(&r)
-		a.timeline.notify()
+		w.status.Store(&r)
+		w.timeline.notify()
 		if err == nil || failures+1 == bmcAttempts || bmcBackoff.Sleep(ctx, failures) != nil {
 			return
 		}

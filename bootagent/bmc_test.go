@@ -41,16 +41,17 @@ func TestBMCIsConfiguredBesideTheBoot(t *testing.T) {
 	} {
 		c.want.KnowsIPv6 = true
 		synctest.Test(t, func(t *testing.T) {
-			a, attempts, began := newAgent(slog.New(slog.DiscardHandler), t.TempDir()), 0, time.Now()
-			a.ownsMachine, a.manifest.BMC = true, &fleet.BMCOrder{VLAN: 7}
+			a, attempts, began := testAgent(slog.New(slog.DiscardHandler), t.TempDir()), 0, time.Now()
+			a.machine.owned, a.manifest.BMC = true, &fleet.BMCOrder{VLAN: 7}
 			a.bmc.apply = func(ctx context.Context, _ fleet.BMCOrder) (bmcsetup.Result, error) {
 				attempts++
 				changed, err := c.bmc(ctx, attempts)
 				return bmcsetup.Result{Channel: 2, Changed: changed}, err
 			}
-			a.startBMC(t.Context())
-			if synctest.Wait(); attempts > 0 || time.Since(began) > 0 || a.bmc.report().State != fleet.BMCWriting {
-				t.Errorf("%s: before the init is up: %d attempts, %+v", name, attempts, a.bmc.report())
+			a.bmc.begin()
+			a.goroutines.Go(func() { a.bmc.run(t.Context()) })
+			if synctest.Wait(); attempts > 0 || time.Since(began) > 0 || a.report().BMC.State != fleet.BMCWriting {
+				t.Errorf("%s: before the init is up: %d attempts, %+v", name, attempts, a.report().BMC)
 			}
 			a.timeline.reach(fleet.PhaseBooted, "")
 			a.goroutines.Wait()
@@ -62,10 +63,11 @@ func TestBMCIsConfiguredBesideTheBoot(t *testing.T) {
 }
 
 func TestPeerLeavesTheBMCOfItsHostAlone(t *testing.T) {
-	a := newAgent(slog.New(slog.DiscardHandler), t.TempDir())
+	a := testAgent(slog.New(slog.DiscardHandler), t.TempDir())
 	a.manifest.BMC, a.bmc.apply = &fleet.BMCOrder{VLAN: 7}, nil
 	a.timeline.reach(fleet.PhaseBooted, "")
-	a.startBMC(t.Context())
+	a.bmc.begin()
+	a.goroutines.Go(func() { a.bmc.run(t.Context()) })
 	if a.goroutines.Wait(); a.report().BMC.State != fleet.BMCUntouched {
 		t.Errorf("got %+v", a.report().BMC)
 	}

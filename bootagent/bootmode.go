@@ -3,6 +3,7 @@ package bootagent
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -27,20 +28,21 @@ func bootMode(sys fs.FS) fleet.BootMode {
 	return fleet.BootLegacy
 }
 
-// A secureBootWatch finds out once whether Secure Boot is on: reading a variable of the firmware may halt every
-// processor. It is safe for concurrent use.
-type secureBootWatch struct {
+// A bootModeWatch reports how the firmware started the machine. It finds out only once whether Secure Boot is on:
+// reading a variable of the firmware may halt every processor.
+type bootModeWatch struct {
 	mu    sync.Mutex
 	known fleet.SecureBootState
 }
 
-func (w *secureBootWatch) state(sys fs.FS) fleet.SecureBootState {
+func (w *bootModeWatch) addTo(r *fleet.Report) {
+	sys := os.DirFS("/sys")
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.known == "" {
 		w.known = secureBootState(sys)
 	}
-	return w.known
+	r.BootMode, r.SecureBoot = bootMode(sys), w.known
 }
 
 // The state in the boot parameters of an x86 kernel (Documentation/arch/x86/zero-page.rst, enum efi_secureboot_mode).

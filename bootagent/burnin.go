@@ -14,14 +14,14 @@ import (
 )
 
 // burnIn runs the long checks of the manifest, once in a boot. It returns why the node must be quarantined, or "".
-func (a *agent) burnIn(ctx context.Context) string {
-	order := a.manifest.BurnIn
+func (c *healthChecker) burnIn(ctx context.Context) string {
+	order := c.manifest.BurnIn
 	if order == nil {
 		return ""
 	}
-	r := a.health.report().BurnIn
+	r := c.health.report().BurnIn
 	if !r.Ended() {
-		r = a.runBurnIn(ctx, *order)
+		r = c.runBurnIn(ctx, *order)
 	}
 	if r.Failure == "" {
 		return ""
@@ -30,14 +30,14 @@ func (a *agent) burnIn(ctx context.Context) string {
 }
 
 // runBurnIn runs checks one after the other until one fails, and reports how far it is.
-func (a *agent) runBurnIn(ctx context.Context, order fleet.BurnInOrder) fleet.BurnInReport {
+func (c *healthChecker) runBurnIn(ctx context.Context, order fleet.BurnInOrder) fleet.BurnInReport {
 	r, began := fleet.BurnInReport{Ordered: order.Ordered}, time.Now()
-	publish := func() { a.updateHealth(func(s *fleet.HealthReport) { s.BurnIn = r }) }
+	publish := func() { c.health.update(func(s *fleet.HealthReport) { s.BurnIn = r }) }
 	for _, name := range slices.Sorted(maps.Keys(order.Commands)) {
-		a.log.Info("running burn-in check " + name)
+		c.log.Info("running burn-in check " + name)
 		r.Running = name
 		publish()
-		err := a.runBurnInCheck(ctx, order.Commands[name], order.Timeout)
+		err := c.runBurnInCheck(ctx, order.Commands[name], order.Timeout)
 		if ctx.Err() != nil {
 			return r
 		}
@@ -56,13 +56,13 @@ func (a *agent) runBurnIn(ctx context.Context, order fleet.BurnInOrder) fleet.Bu
 // runBurnInCheck returns the result of a command, or an error if ctx ends. A command that ends during a shutdown has no
 // result: its failure is not the machine's, and it may exit with status 0 on SIGTERM. It runs again if the shutdown is
 // canceled.
-func (a *agent) runBurnInCheck(ctx context.Context, command string, timeout time.Duration) (err error) {
+func (c *healthChecker) runBurnInCheck(ctx context.Context, command string, timeout time.Duration) (err error) {
 	for {
 		host.AtNormalPriority(func() { err = host.RunCommand(ctx, command, timeout) })
-		if !a.isStopping(ctx) {
+		if !c.isStopping(ctx) {
 			return err
 		}
-		for stopping := true; stopping; stopping = a.isStopping(ctx) {
+		for stopping := true; stopping; stopping = c.isStopping(ctx) {
 			if err := retry.Sleep(ctx, time.Minute); err != nil {
 				return err
 			}

@@ -31,7 +31,7 @@ func TestABurnInRunsOnceBetweenTheChecksAndTheHealthyFile(t *testing.T) {
 		n := newWatchedNode(t)
 		n.orderBurnIn(fleet.Settings{BurnIn: map[string]string{
 			"cpu": n.logs("cpu"),
-			"ram": "test ! -e " + n.healthyFile + " && " + n.logs("ram"),
+			"ram": "test ! -e " + n.checker.healthyFile + " && " + n.logs("ram"),
 		}})
 		s := fleet.Settings{CheckInterval: "1m", Checks: map[string]string{"gpu": "test -e " + n.dir + "/gpu"}}
 		s.Undrain, n.manifest.Checks = n.logs("undrain"), s.HealthChecks()
@@ -44,7 +44,7 @@ func TestABurnInRunsOnceBetweenTheChecksAndTheHealthyFile(t *testing.T) {
 		n.want("after the repair", "healthy ready cpu ram undrain")
 		n.wantBurnIn(fleet.BurnInReport{Passed: "cpu ram"})
 
-		if _, err := n.checkHealth(n.ctx); err != nil {
+		if _, err := n.checker.checkHealth(n.ctx); err != nil {
 			t.Fatal(err)
 		}
 		n.want("after a retry of the step", "healthy ready cpu ram undrain")
@@ -87,14 +87,14 @@ func TestABurnInCheckThatAShutdownEndsHasNoResult(t *testing.T) {
 func TestBurnInPrecedesJobs(t *testing.T) {
 	n := newWatchedNode(t)
 	node := n.orderBurnIn(fleet.Settings{BurnIn: map[string]string{"late": "sleep 600 & wait"}, BurnInTimeout: "1s"})
-	n.goroutines.Go(func() { _, _ = n.checkHealth(n.ctx) }) // It returns when the test ends.
+	n.goroutines.Go(func() { _, _ = n.checker.checkHealth(n.ctx) }) // It returns when the test ends.
 	for n.health.report().Failure == "" {
 		<-n.timeline.changed
 	}
 	_, after, _ := strings.Cut(n.health.report().Failure, "no result after ")
 	timeout, _, _ := strings.Cut(after, ";")
 	settings.Observe(t, node, "burn_in_timeout", timeout)
-	if _, err := os.Stat(n.healthyFile); err == nil {
+	if _, err := os.Stat(n.checker.healthyFile); err == nil {
 		t.Error("services that take jobs start after a burn-in that has timed out")
 	}
 }

@@ -40,14 +40,14 @@ func addScratch(t *testing.T, a *agent) {
 	t.Helper()
 	a.manifest.Disks.Filesystems = fleet.Settings{Scratch: "nvme"}.DiskLayout().Filesystems
 	a.manifest.ContainerStorage = fleet.ContainersScratch
-	shell(t, a.root, "d="+newPartition(t, 400<<20)+"; mkfs.xfs -q $d; mount -o nosuid,noexec $d scratch")
+	shell(t, a.newRoot, "d="+newPartition(t, 400<<20)+"; mkfs.xfs -q $d; mount -o nosuid,noexec $d scratch")
 }
 
 // runContainer mounts the image's layers as an engine does, and returns the container's files, the filesystem of its
 // upper directory, and the MiB that the storage takes.
 func runContainer(t *testing.T, a *agent) string {
 	t.Helper()
-	noError(t, unix.Mount(a.root+"/var/lib", "/var/lib", "", unix.MS_BIND|unix.MS_REC, "")) // where their links lead
+	noError(t, unix.Mount(a.newRoot+"/var/lib", "/var/lib", "", unix.MS_BIND|unix.MS_REC, "")) // where their links lead
 	defer func() { noError(t, unix.Unmount("/var/lib", unix.MNT_DETACH)) }()
 	out := shell(t, "/var/lib/containers/storage/overlay", `mkdir upper work merged
 		mount -t overlay -o lowerdir=2/diff:1/diff,upperdir=upper,workdir=work overlay merged
@@ -73,7 +73,7 @@ func TestContainersRunInEveryRootMode(t *testing.T) {
 		"scratch has failed": {fleet.RootOverlay, func(t *testing.T, a *agent) {
 			addScratch(t, a)
 			a.manifest.Node = "n1"
-			noError(t, unix.Unmount(a.root+"/scratch", 0))
+			noError(t, unix.Unmount(a.newRoot+"/scratch", 0))
 		}, "; containers: the layers stay in RAM: scratch is not mounted; see samara node disks n1" +
 			"; containers in RAM" + dirs, "tmpfs 0"},
 	} {
@@ -84,7 +84,7 @@ func TestContainersRunInEveryRootMode(t *testing.T) {
 				t.Errorf("got the detail %q, want %q", got, c.detail)
 			}
 			noError(t, a.detachDir()) // as with SELinux, and in a soft reboot
-			if got := runContainer(t, a) + " " + shell(t, a.root, "stat -c %a tmp"); got != files+c.want+" 1777\n" {
+			if got := runContainer(t, a) + " " + shell(t, a.newRoot, "stat -c %a tmp"); got != files+c.want+" 1777\n" {
 				t.Errorf("got %q, want %q and the mode 1777", got, files+c.want)
 			}
 		})

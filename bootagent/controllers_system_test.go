@@ -36,8 +36,8 @@ func TestEnrollmentProvesRootAndTheAddress(t *testing.T) {
 	})
 	a := peerAt("127.0.0.65", t.TempDir())
 	a.cmdline.Pin = b.l.Pin
-	a.client = a.newClient([]netip.AddrPort{at}, b.l.Pin)
-	defer a.client.Close()
+	a.session.trust([]netip.AddrPort{at}, b.l.Pin)
+	defer a.session.client.Close()
 	request := a.network
 	a.network = func(ctx context.Context) (string, error) { exchanges++; return request(ctx) }
 	_, _ = a.network(t.Context())
@@ -58,7 +58,7 @@ func TestAgentReportsFailuresBeforeItHasACertificate(t *testing.T) {
 		got <- r.Method + " " + r.URL.Path + " " + string(text)
 	}))
 	defer s.Close()
-	a := newAgent(quietLog(), "")
+	a := testAgent(quietLog(), "")
 	a.cmdline = cmdline.Args{HTTP: s.Listener.Addr().(*net.TCPAddr).AddrPort(), BootMAC: fleet.MAC{2, 0, 0, 0, 0, 1}}
 	enrolled := make(chan bool)
 	go func() { enrolled <- a.reportBeforeEnrollment(t.Context()) }()

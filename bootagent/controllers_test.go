@@ -22,15 +22,15 @@ func newLab(t *testing.T) *lab { return &lab{clustertest.New(t, time.Now())} }
 
 // agent returns an agent that uses those controllers.
 func (l *lab) agent(controllers ...netip.AddrPort) *agent {
-	a := withoutRoot(newAgent(quietLog(), ""))
-	a.client = a.newClient(controllers, l.Pin)
-	l.T.Cleanup(a.client.Close)
+	a := withoutRoot(testAgent(quietLog(), ""))
+	a.session.trust(controllers, l.Pin)
+	l.T.Cleanup(a.session.client.Close)
 	return a
 }
 
 // withoutRoot lets an agent connect from any port.
 func withoutRoot(a *agent) *agent {
-	a.dialer = func(from netip.Addr) func(context.Context, string, string) (net.Conn, error) {
+	a.session.dialer = func(from netip.Addr) func(context.Context, string, string) (net.Conn, error) {
 		return (&net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}).DialContext
 	}
 	return a
@@ -63,8 +63,8 @@ func TestControllersAreReplaced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newLab(t).agent(netip.MustParseAddrPort("10.0.0.1:7600"))
-			s.setControllers(c.named)
-			if got := fmt.Sprint(s.client.Addresses()); got != c.want {
+			s.image.setControllers(c.named)
+			if got := fmt.Sprint(s.session.client.Addresses()); got != c.want {
 				t.Errorf("controllers %s, want %s", got, c.want)
 			}
 		})
@@ -110,11 +110,12 @@ func TestCertificatesAreVerifiedByTheClustersClock(t *testing.T) {
 	l := &lab{clustertest.New(t, past)}
 	at := l.Controller(l.Issue(identity.RoleController, past), clustertest.Answer(struct{}{}))
 	s := l.agent(at)
-	if err := call(t.Context(), s.client, "/", struct{}{}, &struct{}{}); err == nil || !strings.Contains(err.Error(), "this machine's clock says") {
+	err := call(t.Context(), s.session.client, "/", struct{}{}, &struct{}{})
+	if err == nil || !strings.Contains(err.Error(), "this machine's clock says") {
 		t.Errorf("by the machine's clock: %v", err)
 	}
-	s.clock.setTime(past.Add(time.Hour))
-	if err := call(t.Context(), s.client, "/", struct{}{}, &struct{}{}); err != nil {
+	s.session.clock.setTime(past.Add(time.Hour))
+	if err := call(t.Context(), s.session.client, "/", struct{}{}, &struct{}{}); err != nil {
 		t.Errorf("by the cluster's clock: %v", err)
 	}
 	key, _, err := identity.NewKey()

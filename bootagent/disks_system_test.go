@@ -27,16 +27,16 @@ func TestRestartedAgentKeepsThePartitionsOfItsPredecessor(t *testing.T) {
 	noError(t, unix.IoctlLoopSetStatus64(int(device.Fd()), &flags))
 	for _, writes := range []bool{true, false} {
 		var console strings.Builder
-		a := newAgent(slog.New(slog.NewTextHandler(&console, nil)), t.TempDir())
-		a.disks.scanner.Only = []string{filepath.Base(device.Name())}
+		a := testAgent(slog.New(slog.NewTextHandler(&console, nil)), t.TempDir())
+		a.inventory.scanner.Only = []string{filepath.Base(device.Name())}
 		a.manifest.Disks = fleet.Settings{Root: fleet.RootDisk, Cache: device.Name(), Swap: "16MiB"}.DiskLayout()
-		noError(t, a.partitionDisks(t.Context(), func() {}))
+		noError(t, a.disks.partition(t.Context(), func() {}))
 		cache, writable := a.disks.cacheDevices()
 		_, cacheErr := os.Stat(cache)
 		_, writableErr := os.Stat(writable)
 		noError(t, cacheErr, writableErr)
 		if strings.Contains(console.String(), "disks: writing the partition table of "+device.Name()) != writes ||
-			!a.formatStep().Needed() || !strings.HasPrefix(a.disks.summary, "1 found, ") {
+			!a.disks.formatStep().Needed() || !strings.HasPrefix(a.disks.summary, "1 found, ") {
 			t.Errorf("want a table to be written: %t; got the summary %q and\n%s", writes, a.disks.summary, &console)
 		}
 	}

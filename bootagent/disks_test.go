@@ -20,8 +20,8 @@ func newNodeWithDisks(t *testing.T, s fleet.Settings) *watchedNode {
 	n := newWatchedNode(t)
 	n.mount()
 	n.write("sys/block/loop0/size", "0")
-	n.ownsMachine, n.manifest.Disks = true, s.DiskLayout()
-	n.disks.scanner = blockdev.Scanner{Sys: n.dir + "/sys", Dev: n.dir + "/dev", Proc: n.dir + "/proc"}
+	n.machine.owned, n.manifest.Disks = true, s.DiskLayout()
+	n.inventory.scanner = blockdev.Scanner{Sys: n.dir + "/sys", Dev: n.dir + "/dev", Proc: n.dir + "/proc"}
 	n.disks.verify = func(fleet.DiskLayout) error {
 		_, err := os.Stat(n.dir + "/scratch")
 		return err
@@ -57,7 +57,7 @@ func TestNodeWaitsForDisksThatMayStillCome(t *testing.T) {
 			n.addNVMe(0, "")
 			n.write("sys/class/nvme/nvme1/state", c.controller)
 			began := time.Now()
-			found, err := n.findDisks(n.ctx, func() {
+			found, err := n.inventory.findDisks(n.ctx, func() {
 				if sysfs.Text(n.dir, "sys/class/nvme/nvme1/state") == "live" && time.Since(began) > c.appears {
 					n.addNVMe(1, "")
 				} else if time.Since(began) > c.appears {
@@ -90,7 +90,7 @@ func TestMembersOfArraysAndDisksOfWipesAreWaitedFor(t *testing.T) {
 func TestMissingCacheLetsTheNodeBootIntoRAM(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNodeWithDisks(t, fleet.Settings{Root: fleet.RootDisk, Cache: "nvme"})
-		noError(t, n.partitionDisks(n.ctx, func() {}))
+		noError(t, n.disks.partition(n.ctx, func() {}))
 		n.write("scratch", "")
 		n.boot()
 		n.want("without the cache", "healthy ready")
@@ -107,14 +107,14 @@ func TestRefusedLayoutKeepsTheNodeFromBeingReady(t *testing.T) {
 		n := newNodeWithDisks(t, fleet.Settings{Scratch: "nvme"})
 		n.manifest.Node = "n7"
 		n.addNVMe(0, "XFSB")
-		err := n.partitionDisks(n.ctx, func() {})
-		if err == nil || n.formatStep().Needed() {
+		err := n.disks.partition(n.ctx, func() {})
+		if err == nil || n.disks.formatStep().Needed() {
 			t.Fatalf("got %v and the plan %+v, want a refusal", err, n.disks.plan)
 		}
 		if advice := "samara node wipe n7 --serial"; !strings.Contains(err.Error(), advice) {
 			t.Errorf("got %v, want the advice %s", err, advice)
 		}
-		n.failDisks(err)
+		n.disks.fail(err)
 		n.write("scratch", "")
 		n.boot()
 		n.pass()
@@ -155,8 +155,8 @@ func TestNodeIsQuarantinedWhileItLacksItsMounts(t *testing.T) {
 func TestFailureToFormatLastsForTheBoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNodeWithDisks(t, fleet.Settings{Scratch: "nvme"})
-		n.root, n.disks.plan.Arrays = t.TempDir(), []diskplan.Array{{Name: fleet.ScratchRAID}} // without mdadm
-		_, err := n.formatDisks(n.ctx)
+		n.disks.newRoot, n.disks.plan.Arrays = t.TempDir(), []diskplan.Array{{Name: fleet.ScratchRAID}} // without mdadm
+		_, err := n.disks.format(n.ctx)
 		noError(t, err)
 		n.boot()
 		n.write("scratch", "")
@@ -169,15 +169,15 @@ func TestInitIsKeptFromLocalDisksAfterAFailure(t *testing.T) {
 	n := newNodeWithDisks(t, fleet.Settings{Scratch: "nvme", Swap: "1MiB", Filesystems: []fleet.Filesystem{
 		{Device: "/dev/nvme7n1", Path: "/link"}, {Device: "/dev/mapper/lun", Path: "/shared"},
 	}})
-	n.root = t.TempDir()
-	noError(t, os.Symlink("/var/data", n.root+"/link"))
+	n.disks.newRoot = t.TempDir()
+	noError(t, os.Symlink("/var/data", n.disks.newRoot+"/link"))
 	n.addNVMe(7, "")
-	if n.mountDisks(n.ctx); !errors.Is(os.Remove(n.maskDir()), os.ErrNotExist) {
+	if n.disks.mount(n.ctx); !errors.Is(os.Remove(n.disks.maskDir()), os.ErrNotExist) {
 		t.Error("units are masked without a failure")
 	}
 	n.manifest.Wipe = &fleet.WipeOrder{ID: "w1", Failure: "earlier"}
-	n.failDisks(n.partitionDisks(n.ctx, func() {}))
-	n.mountDisks(n.ctx)
+	n.disks.fail(n.disks.partition(n.ctx, func() {}))
+	n.disks.mount(n.ctx)
 	for unit, want := range map[string]string{
 		"scratch.mount": os.DevNull, "var-data.mount": os.DevNull, "shared.mount": "",
 		`dev-disk-by\x2dpartlabel-samara\x2dswap.swap`: os.DevNull,
@@ -188,37 +188,30 @@ func TestInitIsKeptFromLocalDisksAfterAFailure(t *testing.T) {
 	}
 }
 
-// sent returns the next report as the reporter sends it.
-func (n *watchedNode) sent() fleet.Report {
-	r := n.report()
-	n.inventory.addTo(&r)
-	return r
-}
-
 func TestInventoryIsSentOnceAndReadOnlyAfterAChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNodeWithDisks(t, fleet.Settings{})
 		n.addNVMe(0, "")
 		n.boot()
-		first := n.sent()
+		first := n.report()
 		if first.Inventory == nil || len(first.Inventory.Disks) != 1 || first.Disks.Inventory == "" {
 			t.Fatalf("the node is ready with the inventory %+v", first.Inventory)
 		}
 		n.addNVMe(0, "what only a read finds")
 		n.pass()
-		if r := n.sent(); r.Inventory != nil || r.Disks != first.Disks {
+		if r := n.report(); r.Inventory != nil || r.Disks != first.Disks {
 			t.Errorf("after a uevent of another device: got %+v, %+v", r.Disks, r.Inventory)
 		}
-		if n.inventory.want(); n.sent().Inventory == nil || n.sent().Inventory != nil {
+		if n.inventory.want(); n.report().Inventory == nil || n.report().Inventory != nil {
 			t.Error("a request is not met exactly once")
 		}
-		<-n.rescanDisks(n.ctx, true)
-		if r := n.sent(); r.Inventory == nil || r.Inventory.Disks[0].Content.Type != fleet.ContentUnknown {
+		<-n.inventory.rescan(n.ctx, true)
+		if r := n.report(); r.Inventory == nil || r.Inventory.Disks[0].Content.Type != fleet.ContentUnknown {
 			t.Errorf("after an inspection: got %+v", r.Inventory)
 		}
 		n.addNVMe(1, "")
 		n.pass()
-		if r := n.sent(); r.Inventory == nil || len(r.Inventory.Disks) != 2 {
+		if r := n.report(); r.Inventory == nil || len(r.Inventory.Disks) != 2 {
 			t.Errorf("after a new disk: got %+v", r.Inventory)
 		}
 	})
@@ -226,11 +219,11 @@ func TestInventoryIsSentOnceAndReadOnlyAfterAChange(t *testing.T) {
 
 func TestNoDisksAreReportedOnlyIfDriversWereLoaded(t *testing.T) {
 	n := newNodeWithDisks(t, fleet.Settings{})
-	if <-n.rescanDisks(n.ctx, true); n.sent().Inventory != nil {
+	if <-n.inventory.rescan(n.ctx, true); n.report().Inventory != nil {
 		t.Error("a node without udev reports that it has no disks")
 	}
 	n.write("run/udev/control", "")
-	if <-n.rescanDisks(n.ctx, true); n.sent().Inventory == nil {
+	if <-n.inventory.rescan(n.ctx, true); n.report().Inventory == nil {
 		t.Error("a node with udev reports nothing")
 	}
 }
@@ -272,7 +265,7 @@ func TestReadyComesWithTheInventoryAndThePrefetchStore(t *testing.T) {
 		if _, err := steps[len(steps)-1].Do(n.ctx); err != nil {
 			t.Fatal(err)
 		}
-		if r := n.sent(); r.Inventory == nil || n.report().Prefetch.Store == "" {
+		if r := n.report(); r.Inventory == nil || n.report().Prefetch.Store == "" {
 			t.Errorf("got the inventory %v, and %+v", r.Inventory, n.report().Prefetch)
 		}
 	})

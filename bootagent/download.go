@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -16,16 +17,33 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
 	"github.com/samara-hpc/samara/internal/swarm/download"
 	"github.com/samara-hpc/samara/seeder"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // An image is the node's copy of its root image: a file in RAM or a slot on a disk, which is downloaded, mounted and
 // seeded.
 type image struct {
+	log          *slog.Logger
+	timeline     *timeline
+	manifest     *fleet.Manifest
+	controllers  *client.Client
+	machine      *machine
+	iface        *bootnet.Interface
+	program      *program
+	dir          string
+	newRoot      string
+	disks        *disks
+	allowPeer    func(netip.Addr) bool
+	takePrefetch func() (*os.File, fleet.Blob)
+	ownsProcess  bool // is set for a peer that may limit the memory of its process
+
 	file     *os.File // nil if the image is in slot
 	resume   bool     // the file or the slot may have a part of the image
 	verified bool
@@ -36,13 +54,12 @@ type image struct {
 	previousBlob fleet.Blob // names previous
 
 	disk   rootDisk
-	placed bool              // placeImage has run
+	placed bool              // place has run
 	cache  *imagecache.Cache // nil unless the node runs in the root mode disk
 	slot   *imagecache.Slot  // likewise
 	intact *imagecache.Slot  // has the image of a node that cannot run from its disk, until file has it
 
-	unpacked atomic.Int64                // bytes, in the root mode tmpfs
-	tidy     func(context.Context) error // for tidyRoot; may be nil
+	unpacked atomic.Int64 // bytes, in the root mode tmpfs
 
 	mu       sync.Mutex
 	client   *seeder.Client     // nil while the swarm's port is closed
@@ -53,65 +70,65 @@ type image struct {
 // otherwise let the buffers of many fast peers take twice their size.
 const downloadMemoryLimit = 56 << 20
 
-// fetchImage downloads and verifies the image.
-func (a *agent) fetchImage(ctx context.Context) (string, error) {
-	if a.ownsMachine || a.ownsProcess {
+// fetch downloads and verifies the image.
+func (i *image) fetch(ctx context.Context) (string, error) {
+	if i.machine.owned || i.ownsProcess {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(downloadMemoryLimit))
 	}
-	a.placeImage()
-	detail, err := a.downloadImage(ctx)
-	slot := a.image.slot
+	i.place()
+	detail, err := i.attempt(ctx)
+	slot := i.slot
 	if err != nil && slot != nil && (slot.Err() != nil || errors.Is(err, imagecache.ErrUnreadable)) {
-		a.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", cmp.Or(slot.Err(), err)))
-		detail, err = a.downloadImage(ctx)
+		i.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", cmp.Or(slot.Err(), err)))
+		detail, err = i.attempt(ctx)
 	}
-	a.image.verified = err == nil
-	if a.image.verified {
-		a.image.dropPrevious()
+	i.verified = err == nil
+	if i.verified {
+		i.dropPrevious()
 	}
 	return detail, err
 }
 
-// downloadImage is one attempt to get the image into its slot or its file.
-func (a *agent) downloadImage(ctx context.Context) (string, error) {
-	file, err := a.openImage()
+// attempt is one attempt to get the image into its slot or its file.
+func (i *image) attempt(ctx context.Context) (string, error) {
+	file, err := i.open()
 	if err != nil {
 		return "", err
 	}
-	client, d := a.image.current()
+	client, d := i.current()
 	if d == nil {
-		d = a.newDownload()
-		a.image.set(client, d)
+		d = i.newDownload()
+		i.set(client, d)
 	}
 	detail, err := d.Run(ctx, client, file)
 	if errors.Is(err, download.ErrSums) { // only a new client forgets the peers that it banned for right pieces
-		a.image.set(nil, d)
+		i.set(nil, d)
 		client.Close()
 	}
-	if err != nil || a.image.slot != nil {
+	if err != nil || i.slot != nil {
 		return detail, err
 	}
-	return detail, a.image.file.Chmod(0o400)
+	return detail, i.file.Chmod(0o400)
 }
 
 // newDownload returns the download of the manifest's image, which records its course in the timeline.
-func (a *agent) newDownload() *download.Download {
+func (i *image) newDownload() *download.Download {
 	return download.New(download.Config{
-		Blob:         a.manifest.Root,
-		Torrent:      a.manifest.Torrent,
-		Controllers:  a.client,
-		MaxRequest:   a.manifest.MaxRequest,
-		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
-		Resume:       a.image.resume,
-		Base:         a.image.base(a.manifest.Root),
-		Logger:       a.log,
-		OnNeedPeers:  a.timeline.notifyNow, // the answer to a report names peers
-		OnFirstPiece: func(at time.Time) { a.timeline.reachAt(fleet.PhaseFirstByte, at, "") },
+		Blob:         i.manifest.Root,
+		Torrent:      i.manifest.Torrent,
+		Controllers:  i.controllers,
+		MaxRequest:   i.manifest.MaxRequest,
+		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(i.iface.Name), i.manifest.Seeding),
+		Resume:       i.resume,
+		Base:         i.base(i.manifest.Root),
+		Logger:       i.log,
+		OnNeedPeers:  i.timeline.notifyNow, // the answer to a report names peers
+		OnFirstPiece: func(at time.Time) { i.timeline.reachAt(fleet.PhaseFirstByte, at, "") },
 		OnLastPiece: func(detail string) {
-			a.timeline.reach(fleet.PhaseImage, detail)
-			a.timeline.notifyNow() // until a controller knows of this seed, it sends the image to newcomers itself
+			i.timeline.reach(fleet.PhaseImage, detail)
+			i.timeline.notifyNow() // until a controller knows of this seed, it sends the image to newcomers itself
 		},
-		OnStall: func(reason string) { a.timeline.setFailure(reason) },
+		OnStall: func(reason string) { i.timeline.setFailure(reason) },
 	})
 }
 
@@ -136,97 +153,111 @@ func (i *image) dropPrevious() {
 	}
 }
 
-// keepsImage reports whether the node has the image that it runs, in RAM or in its cache, for as long as it runs.
-func (a *agent) keepsImage() bool { return a.manifest.Disks.Root != fleet.RootTmpfs }
+// isKept reports whether the node has the image that it runs, in RAM or in its cache, for as long as it runs.
+func (i *image) isKept() bool { return i.manifest.Disks.Root != fleet.RootTmpfs }
 
 // closeImage closes the image's file, or gives it to the agent of a soft reboot. The swarm must be closed.
 func (a *agent) closeImage() {
 	a.image.dropPrevious()
 	switch f := a.image.file; {
 	case f == nil:
-	case a.successor != nil && a.keepsImage():
+	case a.successor != nil && a.image.isKept():
 		a.successor.image.previous, a.successor.image.previousBlob = f, a.manifest.Root
 	default:
 		_ = f.Close() // verified, or useless
 	}
 }
 
-// openImage opens the swarm's port, and returns the image's slot or its file.
-func (a *agent) openImage() (seeder.File, error) {
-	size := a.manifest.Root.Size - a.adoptPrefetch()
-	if a.image.slot != nil {
+// open opens the swarm's port, and returns the image's slot or its file.
+func (i *image) open() (seeder.File, error) {
+	size := i.manifest.Root.Size - i.adoptPrefetch()
+	if i.slot != nil {
 		size = 0
 	}
-	if err := a.reserveMemory(size); err != nil {
+	if err := i.reserveMemory(size); err != nil {
 		return nil, err
 	}
-	if c, d := a.image.current(); c == nil {
+	if c, d := i.current(); c == nil {
 		c, err := seeder.Open(seeder.Config{
-			Listen: netip.AddrPortFrom(a.iface.Lease.Prefix.Addr(), a.manifest.SwarmPort),
-			Allow:  a.allowPeer,
-			Files:  map[string]*io.SectionReader{fleet.AgentProgramPath + a.program.digest.String(): a.program.file},
-			Logger: a.log,
+			Listen: netip.AddrPortFrom(i.iface.Lease.Prefix.Addr(), i.manifest.SwarmPort),
+			Allow:  i.allowPeer,
+			Files:  map[string]*io.SectionReader{fleet.AgentProgramPath + i.program.digest.String(): i.program.file},
+			Logger: i.log,
 		})
 		if err != nil {
 			return nil, err
 		}
-		a.image.set(c, d)
-		a.setControllers(a.manifest.Controllers)
+		i.set(c, d)
+		i.setControllers(i.manifest.Controllers)
 	}
-	if a.image.slot != nil {
-		return a.image.slot, nil
+	if i.slot != nil {
+		return i.slot, nil
 	}
-	err := a.createImageFile()
-	return a.image.file, err
+	err := i.createFile()
+	return i.file, err
 }
 
-// createImageFile creates the image file, or empties it unless it is to be resumed.
-func (a *agent) createImageFile() error {
-	switch {
-	case a.image.prefetched:
-		return a.linkPrefetch()
-	case a.image.file != nil && a.image.resume:
-		return nil
-	case a.image.file != nil:
-		return a.image.file.Truncate(0)
+// setControllers replaces the controllers that the node knows, which are also the origins of its swarm.
+func (i *image) setControllers(controllers []fleet.Controller) {
+	var control []string
+	var origins []netip.Addr
+	for _, c := range controllers {
+		control = append(control, netip.AddrPortFrom(c.Address, c.Ports.Control).String())
+		origins = append(origins, c.Address)
 	}
-	f, err := os.OpenFile(a.imageFile(), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	i.controllers.SetAddresses(control)
+	if c, _ := i.current(); c != nil && len(origins) > 0 {
+		c.SetOrigins(origins)
+	}
+}
+
+// createFile creates the image file, or empties it unless it is to be resumed.
+func (i *image) createFile() error {
+	switch {
+	case i.prefetched:
+		return i.linkPrefetch()
+	case i.file != nil && i.resume:
+		return nil
+	case i.file != nil:
+		return i.file.Truncate(0)
+	}
+	f, err := os.OpenFile(i.fileName(), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("create the image file: %w", err)
 	}
-	a.image.file = f
-	if slot := a.image.intact; slot != nil {
-		if _, err := io.Copy(f, io.NewSectionReader(slot, 0, a.manifest.Root.Size)); err != nil {
-			a.log.Warn("cannot copy the image from the disk into RAM, downloading the rest", "err", err)
+	i.file = f
+	if slot := i.intact; slot != nil {
+		if _, err := io.Copy(f, io.NewSectionReader(slot, 0, i.manifest.Root.Size)); err != nil {
+			i.log.Warn("cannot copy the image from the disk into RAM, downloading the rest", "err", err)
 		}
-		a.image.intact, a.image.resume = nil, true
+		i.intact, i.resume = nil, true
 	}
 	return nil
 }
 
-// imageFile returns the name of the image file.
-func (a *agent) imageFile() string {
-	return filepath.Join(a.dir, a.manifest.Root.Digest.String()+".squashfs")
+// fileName returns the name of the image file.
+func (i *image) fileName() string {
+	return filepath.Join(i.dir, i.manifest.Root.Digest.String()+".squashfs")
 }
 
 // reserveMemory resizes the tmpfs for an image of that size, and frees what an earlier agent left there.
-func (a *agent) reserveMemory(size int64) error {
-	if !a.ownsMachine {
+func (i *image) reserveMemory(size int64) error {
+	if !i.machine.owned {
 		return nil
 	}
 	var fs unix.Statfs_t
-	if err := unix.Statfs(a.dir, &fs); err != nil {
-		return fmt.Errorf("%s: %w", a.dir, err)
+	if err := unix.Statfs(i.dir, &fs); err != nil {
+		return fmt.Errorf("%s: %w", i.dir, err)
 	}
 	if err := download.CheckMemory(size, int64(fs.Blocks-fs.Bfree)*fs.Bsize); err != nil {
 		return err
 	}
-	for _, dir := range []string{a.root, rwDir, lowerDir} {
+	for _, dir := range []string{i.newRoot, rwDir, lowerDir} {
 		if err := host.UnmountAll(dir); err != nil {
 			return err
 		}
 	}
-	return download.Mount(a.dir, size)
+	return download.Mount(i.dir, size)
 }
 
 // current returns the swarm client and the download, nil before they exist.
@@ -242,13 +273,24 @@ func (i *image) set(c *seeder.Client, d *download.Download) {
 	i.client, i.download = c, d
 }
 
-// processed returns fleet.SwarmReport.Processed.
-func (i *image) processed() int64 {
-	n := i.unpacked.Load()
-	if _, d := i.current(); d != nil {
-		n += d.Checked()
+func (i *image) addTo(r *fleet.Report) {
+	if p, ok := i.progress(); ok {
+		r.Swarm = swarmReport(i.manifest.Root.Digest, p)
 	}
-	return n
+	swarm, d := i.current()
+	if swarm != nil {
+		r.Swarm.BannedPeers = swarm.BannedPeers()
+	}
+	r.Swarm.Processed, r.Swarm.MaxRequest = i.unpacked.Load(), origin.MaxLongBlock
+	if d != nil {
+		r.Swarm.Processed += d.Checked()
+	}
+}
+
+func (i *image) apply(_ context.Context, r response) {
+	if _, d := i.current(); d != nil {
+		d.SetPeers(r.Peers, r.Origin)
+	}
 }
 
 // progress returns the progress of the download, and false if there is none.

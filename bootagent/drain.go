@@ -3,6 +3,7 @@ package bootagent
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,15 @@ const (
 // A drain is the state of the site's commands drain, which keeps new jobs away and ends when the node has none, and
 // undrain. A rollout, a quarantine and a withdrawal each keep the node drained.
 type drain struct {
+	log        *slog.Logger
+	timeline   *timeline
+	manifest   *fleet.Manifest
+	goroutines *sync.WaitGroup
+	runner     step.Runner
+	health     *health
+	reboots    *reboots
+	resets     *linkResets
+
 	running     atomic.Bool            // for a rollout
 	quarantined atomic.Bool            // the node was ready, and takes no jobs until it is healthy again
 	withdrawn   atomic.Bool            // an operation keeps the node from jobs; see fleet.Withdrawal
@@ -31,11 +41,40 @@ type drain struct {
 	// busy has a value while either command runs. An undrain that ended after a drain would undo it.
 	busy chan struct{}
 
-	// Only applyResponse uses these fields.
+	// Only the reporter uses these fields.
 	command           string             // the last one that a controller sent for a rollout
 	cancel            context.CancelFunc // ends it
 	withdrawalCommand string
 	cancelWithdrawal  context.CancelFunc
+}
+
+func (d *drain) addTo(r *fleet.Report) { r.Draining = d.running.Load() }
+
+func (d *drain) applyUndrain(_ context.Context, r response) {
+	if r.Undrain != nil {
+		d.undrain.Store(r.Undrain)
+	}
+	if r.Health != (fleet.HealthPolicy{}) {
+		d.undrain.Store(new(r.Health.Undrain))
+	}
+}
+
+func (d *drain) applyRollout(ctx context.Context, r response) {
+	if d.timeline.hasReached(fleet.PhaseSwitched) {
+		d.drainNode(ctx, r.Drain)
+	}
+}
+
+func (d *drain) beginWithdrawal(ctx context.Context, r response) {
+	if r.Withdrawal != nil {
+		d.followWithdrawal(ctx, r.Withdrawal)
+	}
+}
+
+func (d *drain) endWithdrawal(ctx context.Context, r response) {
+	if r.Withdrawal == nil && !r.Stale { // A controller that lags may not know of it.
+		d.followWithdrawal(ctx, nil)
+	}
 }
 
 // exclusively calls f while no other drain or undrain command runs.
@@ -51,9 +90,9 @@ func (d *drain) exclusively(ctx context.Context, f func() error) error {
 
 // followWithdrawal runs the drain command of a withdrawal, once the node has booted. With nil, the node takes jobs
 // again. It waits for no command, since one that hangs must not stop the node's reports.
-func (a *agent) followWithdrawal(ctx context.Context, order *fleet.Withdrawal) {
-	d, command := &a.drain, ""
-	if order != nil && a.timeline.hasReached(fleet.PhaseBooted) {
+func (d *drain) followWithdrawal(ctx context.Context, order *fleet.Withdrawal) {
+	command := ""
+	if order != nil && d.timeline.hasReached(fleet.PhaseBooted) {
 		command = order.Drain
 	}
 	was := d.withdrawn.Swap(order != nil)
@@ -64,15 +103,15 @@ func (a *agent) followWithdrawal(ctx context.Context, order *fleet.Withdrawal) {
 		d.cancelWithdrawal()
 	}
 	if d.withdrawalCommand != "" {
-		a.timeline.setFailure("")
+		d.timeline.setFailure("")
 	}
 	if order == nil {
-		a.startUndrain(ctx)
+		d.startUndrain(ctx)
 	}
 	ctx, d.cancelWithdrawal = context.WithCancel(ctx)
 	d.withdrawalCommand = command
 	publish := func(state fleet.WithdrawalState) {
-		a.updateHealth(func(s *fleet.HealthReport) {
+		d.health.update(func(s *fleet.HealthReport) {
 			if ctx.Err() == nil { // Otherwise the state belongs to a later order.
 				s.Withdrawal = state
 			}
@@ -82,18 +121,17 @@ func (a *agent) followWithdrawal(ctx context.Context, order *fleet.Withdrawal) {
 		publish("")
 		return
 	}
-	a.log.Info("waiting until no job runs on this node, as a controller has asked")
+	d.log.Info("waiting until no job runs on this node, as a controller has asked")
 	publish(fleet.WithdrawalDraining)
-	a.goroutines.Go(func() {
-		if a.runDrain(ctx, command) {
+	d.goroutines.Go(func() {
+		if d.runDrain(ctx, command) {
 			publish(fleet.WithdrawalDrained)
 		}
 	})
 }
 
 // drainNode runs a command in place of the one that runs, and then reboots the node. "" ends the one that runs: the node takes jobs again.
-func (a *agent) drainNode(ctx context.Context, command string) {
-	d := &a.drain
+func (d *drain) drainNode(ctx context.Context, command string) {
 	if command == d.command {
 		return
 	}
@@ -104,25 +142,25 @@ func (a *agent) drainNode(ctx context.Context, command string) {
 	d.command = command
 	d.running.Store(command != "")
 	if command == "" {
-		a.timeline.setFailure("")
-		a.startUndrain(ctx)
+		d.timeline.setFailure("")
+		d.startUndrain(ctx)
 		return
 	}
-	a.log.Info("waiting until no job runs on this node, to reboot it")
-	a.goroutines.Go(func() {
-		if a.runDrain(ctx, command) {
-			a.requestReboot() // This comes first, so that undrain cannot run in between.
+	d.log.Info("waiting until no job runs on this node, to reboot it")
+	d.goroutines.Go(func() {
+		if d.runDrain(ctx, command) {
+			d.reboots.request() // This comes first, so that undrain cannot run in between.
 			d.running.Store(false)
-			a.timeline.notify()
+			d.timeline.notify()
 		}
 	})
 }
 
 // runDrain runs a command until it succeeds, and reports whether it did so before ctx ended.
-func (a *agent) runDrain(ctx context.Context, command string) bool {
+func (d *drain) runDrain(ctx context.Context, command string) bool {
 	for command != "" {
-		recovered := time.AfterFunc(drainRetry, func() { a.timeline.setFailure("") }) // it waits for jobs again
-		err := a.drain.exclusively(ctx, func() error { return host.RunCommand(ctx, command, drainTimeout) })
+		recovered := time.AfterFunc(drainRetry, func() { d.timeline.setFailure("") }) // it waits for jobs again
+		err := d.exclusively(ctx, func() error { return host.RunCommand(ctx, command, drainTimeout) })
 		recovered.Stop()
 		if ctx.Err() != nil {
 			return false
@@ -130,53 +168,51 @@ func (a *agent) runDrain(ctx context.Context, command string) bool {
 		if err == nil {
 			break
 		}
-		a.timeline.setFailure("drain: " + err.Error())
+		d.timeline.setFailure("drain: " + err.Error())
 		if retry.Sleep(ctx, drainRetry) != nil {
 			return false
 		}
 	}
-	a.timeline.setFailure("")
+	d.timeline.setFailure("")
 	return true
 }
 
 // startUndrain calls undrainNode in the background, unless the boot is still to undrain the node.
-func (a *agent) startUndrain(ctx context.Context) {
-	if a.drain.undrainDue.Load() || a.timeline.hasReached(fleet.PhaseReady) {
-		a.goroutines.Go(func() { a.undrainNode(ctx) })
+func (d *drain) startUndrain(ctx context.Context) {
+	if d.undrainDue.Load() || d.timeline.hasReached(fleet.PhaseReady) {
+		d.goroutines.Go(func() { d.undrainNode(ctx) })
 	}
 }
 
 // undrainNode returns a node that was ready to the scheduler.
-func (a *agent) undrainNode(ctx context.Context) {
-	_ = a.runner().Run(ctx, a.undrainStep()) // fails only if ctx ends
+func (d *drain) undrainNode(ctx context.Context) {
+	_ = d.runner.Run(ctx, d.undrainStep()) // fails only if ctx ends
 }
 
 // undrainStep runs the site's command that returns the node to the scheduler, unless the node is drained again meanwhile.
-func (a *agent) undrainStep() step.Step {
+func (d *drain) undrainStep() step.Step {
 	return step.Step{Name: "undrain", Do: func(ctx context.Context) (string, error) {
-		d := &a.drain
 		d.undrainDue.Store(true)
 		var command string
 		run := func() error {
-			if command = a.undrainCommand(ctx); command == "" { // A drain may have begun while this waited.
+			if command = d.undrainCommand(ctx); command == "" { // A drain may have begun while this waited.
 				return nil
 			}
 			return host.RunCommand(ctx, command, undrainTimeout)
 		}
-		if a.undrainCommand(ctx) == "" { // It must not wait for a drain, which can take days.
+		if d.undrainCommand(ctx) == "" { // It must not wait for a drain, which can take days.
 			return "", nil
 		}
-		err := a.resets.retry(ctx, func() error { return d.exclusively(ctx, run) })
+		err := d.resets.retry(ctx, func() error { return d.exclusively(ctx, run) })
 		return command, err
 	}}
 }
 
 // undrainCommand returns the site's undrain command, or "" if the node is to stay drained.
-func (a *agent) undrainCommand(ctx context.Context) string {
-	d := &a.drain
-	command := *cmp.Or(d.undrain.Load(), &a.manifest.Undrain)
-	drained := d.running.Load() || d.quarantined.Load() || d.withdrawn.Load() || a.isFlashing()
-	if command == "" || drained || a.isStopping(ctx) {
+func (d *drain) undrainCommand(ctx context.Context) string {
+	command := *cmp.Or(d.undrain.Load(), &d.manifest.Undrain)
+	drained := d.running.Load() || d.quarantined.Load() || d.withdrawn.Load() || d.health.isFlashing()
+	if command == "" || drained || d.reboots.isStopping(ctx) {
 		return ""
 	}
 	return command

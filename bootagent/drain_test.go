@@ -20,15 +20,15 @@ func TestANodeRebootsOnceItsJobsHaveEnded(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := fleet.Node{Name: "n1", Settings: fleet.Settings{Drain: "while [ -e " + job + " ]; do sleep 0.05; done"}}
-	a := newAgent(quietLog(), t.TempDir())
-	a.drainNode(t.Context(), n.Drain)
+	a := testAgent(quietLog(), t.TempDir())
+	a.drain.drainNode(t.Context(), n.Drain)
 	settings.Observe(t, n, "drain", a.drain.command)
 	if r := a.report(); !r.Draining || r.Rebooting {
 		t.Errorf("while a job runs, the node reports %+v", r)
 	}
 
 	// The rollout is paused: the node stays.
-	a.drainNode(t.Context(), "")
+	a.drain.drainNode(t.Context(), "")
 	if err := os.Remove(job); err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestANodeRebootsOnceItsJobsHaveEnded(t *testing.T) {
 		t.Errorf("after the rollout was paused, the node reports %+v", r)
 	}
 
-	a.drainNode(t.Context(), n.Drain)
+	a.drain.drainNode(t.Context(), n.Drain)
 	for deadline := time.After(time.Minute); !a.report().Rebooting; {
 		select {
 		case <-a.timeline.changed:
@@ -51,9 +51,9 @@ func TestANodeRebootsOnceItsJobsHaveEnded(t *testing.T) {
 }
 
 func TestARetryOfUndrainRunsTheCorrectedCommand(t *testing.T) {
-	a := newAgent(quietLog(), t.TempDir())
+	a := testAgent(quietLog(), t.TempDir())
 	a.manifest.Undrain = "false"
-	undrain, corrected := a.undrainStep(), "true"
+	undrain, corrected := a.drain.undrainStep(), "true"
 	if _, err := undrain.Do(t.Context()); err == nil {
 		t.Fatal("the command of the manifest does not fail")
 	}
@@ -122,7 +122,7 @@ func TestAWithdrawalThatEndsJustBeforeReadyRunsUndrain(t *testing.T) {
 		n.applyResponse(n.ctx, fleet.ReportResponse{})
 		n.want("before the health checks", "")
 		n.applyResponse(n.ctx, withdrawal)
-		n.undrainNode(n.ctx) // This is the last step of the boot.
+		n.drain.undrainNode(n.ctx) // This is the last step of the boot.
 		n.applyResponse(n.ctx, fleet.ReportResponse{})
 		n.want("after the last step", "undrain")
 	})
@@ -167,10 +167,10 @@ func TestUndrainWaitsForEveryReasonToEnd(t *testing.T) {
 		n.applyResponse(n.ctx, withdrawal)
 		n.mount()
 		n.pass()
-		n.drainNode(n.ctx, "false")
+		n.drain.drainNode(n.ctx, "false")
 		n.applyResponse(n.ctx, fleet.ReportResponse{Health: policy})
 		n.want("after a withdrawal, in a rollout", "healthy ready rebooting drain")
-		n.drainNode(n.ctx, "")
+		n.drain.drainNode(n.ctx, "")
 		n.want("after all three", "healthy ready drain undrain")
 	})
 }
@@ -182,7 +182,7 @@ func TestADrainFollowsTheUndrainThatRuns(t *testing.T) {
 	noError(t, unix.Mkfifo(proceed, 0o600))
 	n.manifest.Undrain = "cat " + proceed + "; sleep 0.2; " + n.logs("undrain")
 	n.timeline.reach(fleet.PhaseBooted, "")
-	n.goroutines.Go(func() { n.undrainNode(n.ctx) })
+	n.goroutines.Go(func() { n.drain.undrainNode(n.ctx) })
 	pipe, err := os.OpenFile(proceed, os.O_WRONLY, 0) // This returns once undrain runs.
 	noError(t, err)
 	n.applyResponse(n.ctx, withdrawal)

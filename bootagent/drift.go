@@ -35,18 +35,21 @@ type keptResult struct {
 	at time.Time
 }
 
-// order passes a response to keepFiles, in the place of one that it has not taken yet.
-func (n *nodeFiles) order(r fleet.ReportResponse) {
+// apply passes a response to keepFiles, in the place of one that it has not taken yet.
+func (n *nodeFiles) apply(_ context.Context, r response) {
+	if !n.timeline.hasReached(fleet.PhaseSwitched) {
+		return
+	}
 	select {
 	case <-n.orders:
 	default:
 	}
-	n.orders <- r // nobody else sends
+	n.orders <- r.ReportResponse // nobody else sends
 }
 
 // keepFiles keeps the files of a running node as they should be, until ctx ends. It has a goroutine of its own, so that
 // reports go on while a command of an overlay runs.
-func (a *agent) keepFiles(ctx context.Context) {
+func (n *nodeFiles) keepFiles(ctx context.Context) {
 	w := driftWatch{results: map[string]keptResult{}}
 	timer := time.NewTimer(driftInterval)
 	defer timer.Stop()
@@ -54,33 +57,33 @@ func (a *agent) keepFiles(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case r := <-a.files.orders:
-			a.refreshFiles(ctx, r.Files)
-			a.forgetInterfaces(ctx, r.Undeclared)
+		case r := <-n.orders:
+			n.refresh(ctx, r.Files)
+			n.faults.forgetInterfaces(ctx, r.Undeclared)
 			if r.Drift != w.mode {
 				w.mode, w.repairs, w.nextRepair = r.Drift, 0, time.Time{}
-				a.watchDrift(ctx, &w)
+				n.watchDrift(ctx, &w)
 			}
-			a.answerInspections(ctx, &w, r.Inspections)
+			n.answerInspections(ctx, &w, r.Inspections)
 		case <-timer.C:
-			a.watchDrift(ctx, &w)
+			n.watchDrift(ctx, &w)
 			// The interval grows with the number of files, so that an idle agent's share of a core does not.
-			timer.Reset(max(driftInterval, time.Duration(a.files.root.Len())*driftPerFile))
+			timer.Reset(max(driftInterval, time.Duration(n.root.Len())*driftPerFile))
 		}
-		a.publishFiles()
-		a.watchMachine(ctx)
+		n.publish()
+		n.faults.watchMachine(ctx)
 	}
 }
 
 // watchDrift looks for drift, and repairs it if the node's settings say so. It waits for the image's init to finish.
-func (a *agent) watchDrift(ctx context.Context, w *driftWatch) {
+func (n *nodeFiles) watchDrift(ctx context.Context, w *driftWatch) {
 	switch {
-	case !a.timeline.hasReached(fleet.PhaseBooted):
-	case len(a.checkDrift()) == 0:
+	case !n.timeline.hasReached(fleet.PhaseBooted):
+	case len(n.checkDrift()) == 0:
 		w.repairs, w.nextRepair = 0, time.Time{}
 	case w.mode == fleet.DriftRepair && !time.Now().Before(w.nextRepair):
-		if _, err := a.repairFiles(ctx); err != nil {
-			a.log.Warn("cannot repair the files of overlays", "err", err)
+		if _, err := n.repair(ctx); err != nil {
+			n.log.Warn("cannot repair the files of overlays", "err", err)
 		}
 		w.nextRepair = time.Now().Add(repairBackoff.Delay(w.repairs))
 		w.repairs++
@@ -88,27 +91,27 @@ func (a *agent) watchDrift(ctx context.Context, w *driftWatch) {
 }
 
 // checkDrift returns the files that have drifted, and notes them for the next report.
-func (a *agent) checkDrift() []drift.Difference {
-	found, err := a.files.root.Check()
+func (n *nodeFiles) checkDrift() []drift.Difference {
+	found, err := n.root.Check()
 	if err != nil {
-		a.log.Warn("cannot compare the files of overlays", "err", err)
+		n.log.Warn("cannot compare the files of overlays", "err", err)
 		return nil
 	}
-	a.files.status.Drift = clip(drift.Summary(found))
+	n.status.Drift = clip(drift.Summary(found))
 	return found
 }
 
-// repairFiles writes the files again that have drifted, and runs the commands of their overlays.
-func (a *agent) repairFiles(ctx context.Context) ([]drift.Difference, error) {
-	repaired, err := a.files.root.Repair()
+// repair writes the files again that have drifted, and runs the commands of their overlays.
+func (n *nodeFiles) repair(ctx context.Context) ([]drift.Difference, error) {
+	repaired, err := n.root.Repair()
 	for _, d := range repaired {
-		a.files.changed = append(a.files.changed, d.Overlay)
+		n.changed = append(n.changed, d.Overlay)
 	}
 	if len(repaired) > 0 {
-		a.log.Info("repaired files of overlays", "files", drift.Summary(repaired))
+		n.log.Info("repaired files of overlays", "files", drift.Summary(repaired))
 	}
-	a.runOnChange(ctx)
-	if left := a.checkDrift(); err == nil && len(left) > 0 {
+	n.runOnChange(ctx)
+	if left := n.checkDrift(); err == nil && len(left) > 0 {
 		err = fmt.Errorf("%s changed again at once: does an on_change command or a service write there?",
 			drift.Summary(left))
 	}
@@ -116,41 +119,40 @@ func (a *agent) repairFiles(ctx context.Context) ([]drift.Difference, error) {
 }
 
 // answerInspections carries out those that are new, and sends the results. A controller asks until it has a result.
-func (a *agent) answerInspections(ctx context.Context, w *driftWatch, all []fleet.Inspection) {
+func (n *nodeFiles) answerInspections(ctx context.Context, w *driftWatch, all []fleet.Inspection) {
 	maps.DeleteFunc(w.results, func(_ string, r keptResult) bool { return time.Since(r.at) > resultTimeout })
 	for _, i := range all {
 		if _, done := w.results[i.ID]; !done {
-			w.results[i.ID] = keptResult{a.inspect(ctx, i), time.Now()}
-			a.publishFiles()
+			w.results[i.ID] = keptResult{n.inspect(ctx, i), time.Now()}
+			n.publish()
 		}
-		if err := call(ctx, a.client, drift.AgentPath, w.results[i.ID].Result, &struct{}{}); err != nil {
-			a.log.Warn("cannot send the result of an inspection", "err", err)
+		if err := call(ctx, n.controllers, drift.AgentPath, w.results[i.ID].Result, &struct{}{}); err != nil {
+			n.log.Warn("cannot send the result of an inspection", "err", err)
 		}
 	}
 }
 
 // inspect carries out an inspection.
-func (a *agent) inspect(ctx context.Context, i fleet.Inspection) drift.Result {
-	n := &a.files
+func (n *nodeFiles) inspect(ctx context.Context, i fleet.Inspection) drift.Result {
 	n.status.Inspections++
-	a.rescanDisks(ctx, !i.Repair) // a script may ask for repairs at intervals
+	n.rescanDisks(ctx, !i.Repair) // a script may ask for repairs at intervals
 	r := drift.Result{ID: i.ID, Serial: n.status.Inspections}
 	var err error
-	if !a.timeline.hasReached(fleet.PhaseBooted) {
+	if !n.timeline.hasReached(fleet.PhaseBooted) {
 		err = n.acceptManaged()
 	}
 	switch {
 	case err != nil:
 	case i.Repair:
 		if n.updateErr != nil { // its cause may have been removed a moment ago
-			a.updateFiles(ctx)
+			n.update(ctx)
 		}
 		n.changed = append(n.changed, n.failedCommands...)
-		r.Differences, err = a.repairFiles(ctx)
-		a.compareAgain(ctx, confirmed)
+		r.Differences, err = n.repair(ctx)
+		n.faults.compareAgain(ctx, confirmed)
 	default:
 		r.Differences, err = n.root.Diff()
-		a.checkDrift()
+		n.checkDrift()
 	}
 	if i.All {
 		others, complete, othersErr := n.root.Others()

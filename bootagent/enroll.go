@@ -3,22 +3,20 @@ package bootagent
 import (
 	"context"
 	"crypto"
-	"crypto/ecdsa"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
@@ -54,7 +52,7 @@ func (a *agent) enroll(ctx context.Context) (string, error) {
 			return "", a.countRejection(err)
 		}
 		if now := e.Response.Manifest.Time; !now.IsZero() {
-			a.clock.setTime(now) // not for a saved answer, whose time has passed
+			a.session.clock.setTime(now) // not for a saved answer, whose time has passed
 		}
 	}
 	if err := a.applyEnrollment(key, e.Response); err != nil {
@@ -77,7 +75,7 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 	}
 	request := fleet.EnrollRequest{MAC: a.iface.MAC, BootID: bootID, Image: a.cmdline.Image, Asset: chassisAsset(), CSR: csr}
 	request.Attests = true
-	if a.ownsMachine {
+	if a.machine.owned {
 		release, line := sysfs.Text("/proc/sys/kernel/osrelease"), sysfs.Text("/proc/cmdline")
 		request.Kernel = &fleet.RunningKernel{Release: release, Args: nodeArgs(line)}
 	}
@@ -87,9 +85,9 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 		err = call(ctx, previous, fleet.AgentReenrollPath, request, &response)
 		return response, err
 	}
-	config := a.clientConfig(a.client.Addresses())
+	config := a.session.clientConfig(a.session.client.Addresses())
 	for repeated := false; ; repeated = true {
-		config.Dial = a.dialer(a.iface.Lease.Prefix.Addr())
+		config.Dial = a.session.dialer(a.iface.Lease.Prefix.Addr())
 		c := client.New(config)
 		request.MAC = a.iface.MAC
 		err = call(ctx, c, fleet.AgentEnrollPath, request, &response)
@@ -107,6 +105,55 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 			return response, err
 		}
 	}
+}
+
+// attest enrolls with evidence from the machine's TPM. If there is none, it sends the reason: controllers decide
+// whether the node boots without.
+func (a *agent) attest(
+	ctx context.Context, c *client.Client, r fleet.EnrollRequest,
+) (response fleet.EnrollResponse, err error) {
+	without := func(reason error) (fleet.EnrollResponse, error) {
+		request := tpm.AttestedRequest{EnrollRequest: r, Evidence: tpm.Evidence{Failure: reason.Error()}}
+		err := call(ctx, c, tpm.EnrollPath, request, &response)
+		return response, err
+	}
+	if !a.machine.owned {
+		return without(errors.New("its agent runs as a peer, which has no TPM"))
+	}
+	device, err := tpm.Open("/")
+	if err != nil {
+		return without(err)
+	}
+	prover, err := tpm.Prepare(device)
+	if err != nil {
+		return without(err)
+	}
+	defer func() { _ = prover.Close() }() // the kernel removes the key in any case
+	var challenge tpm.Challenge
+	if err := call(ctx, c, tpm.ChallengePath, prover.Keys(), &challenge); errors.Is(err, fleet.ErrInvalid) {
+		return without(err)
+	} else if err != nil {
+		return response, err
+	}
+	if err := prover.Answer(challenge); err != nil {
+		return without(err)
+	}
+	err = call(ctx, c, tpm.EnrollPath, client.SessionBody(func(session *tls.ConnectionState) any {
+		evidence := prover.Evidence(session)
+		evidence.Voucher = voucherIn(sysfs.Text("/proc/cmdline"))
+		return tpm.AttestedRequest{EnrollRequest: r, Evidence: evidence}
+	}), &response)
+	return response, err
+}
+
+// voucherIn returns the voucher that a kexec has put on a kernel's command line, or "".
+func voucherIn(line string) string {
+	for _, arg := range cmdline.Split(line) {
+		if voucher, ok := strings.CutPrefix(arg, tpm.VoucherArgument); ok {
+			return voucher
+		}
+	}
+	return ""
 }
 
 // chassisAsset returns the asset tag that the firmware has (SMBIOS, type 3), or "".
@@ -136,19 +183,19 @@ func (a *agent) applyEnrollment(key crypto.Signer, response fleet.EnrollResponse
 	if err := checkManifest(m); err != nil {
 		return fmt.Errorf("manifest: %w", err)
 	}
-	if now := a.clock.now(); a.ownsMachine && clockIsWrong(time.Now(), now) {
+	if now := a.session.clock.now(); a.machine.owned && clockIsWrong(time.Now(), now) {
 		a.log.Warn(fmt.Sprintf("this machine's clock is wrong, changing it from %s to %s", time.Now().UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)))
 		if err := setSystemClock(now); err != nil {
 			a.log.Warn("cannot set the clock", "err", err) // certificates do not depend on it
 		}
 	}
-	if err := a.setCertificate(response.Certificate, key); err != nil {
+	if err := a.session.setCertificate(response.Certificate, key); err != nil {
 		return err
 	}
-	a.key, a.manifest = key, m
+	a.session.key, a.manifest = key, m
 	a.drain.withdrawn.Store(m.Withdrawal != nil)
-	a.setControllers(m.Controllers)
-	a.allowlist.Store(&m.Allowlist)
+	a.image.setControllers(m.Controllers)
+	a.admission.allowlist.Store(&m.Allowlist)
 	a.seeding.set(m.Seeding, m.SeedAfterBoot)
 	a.health.setPolicy(m.Health)
 	if leased := a.iface.Lease.Prefix.Addr(); leased.IsValid() && leased != m.Address.Addr() {
@@ -175,106 +222,9 @@ func checkManifest(m fleet.Manifest) error {
 	return fleet.CheckName("node", m.Node)
 }
 
-// setCertificate makes the node use a certificate, and accept controllers of the CAs in its chain alone.
-func (a *agent) setCertificate(chain []byte, key crypto.Signer) error {
-	certificate, renewAt, err := parseCertificate(chain, key, a.clock.now())
-	if err != nil {
-		return err
-	}
-	pins := identity.Pins(chain)[1:]
-	a.pins.Store(&pins)
-	a.client.SetCertificate(certificate)
-	a.renewAt = renewAt
-	return nil
-}
-
-// parseCertificate reads a PEM chain for key, and returns when to renew it: after two thirds of its remaining life. now is
-// the cluster's time; the result is monotonic.
-func parseCertificate(chain []byte, key crypto.Signer, now time.Time) (*tls.Certificate, time.Time, error) {
-	c := &tls.Certificate{PrivateKey: key}
-	for {
-		var block *pem.Block
-		if block, chain = pem.Decode(chain); block == nil {
-			break
-		}
-		c.Certificate = append(c.Certificate, block.Bytes)
-	}
-	err := errors.New("not PEM, or without its CA")
-	if len(c.Certificate) > 1 {
-		c.Leaf, err = x509.ParseCertificate(c.Certificate[0])
-	}
-	if err == nil {
-		if public, ok := key.Public().(*ecdsa.PublicKey); !ok || !public.Equal(c.Leaf.PublicKey) {
-			err = errors.New("it is for another key")
-		}
-	}
-	if err != nil {
-		return nil, time.Time{}, fmt.Errorf("certificate from the controller: %w", err)
-	}
-	return c, time.Now().Add(min(c.Leaf.NotAfter.Sub(now), identity.NodeLife) * 2 / 3), nil
-}
-
-// keepCertificate renews the certificate whenever two thirds of its life have passed, or a little before, by the monotonic clock, and when
-// a controller asks for it.
-// Controllers renew an expired one, too: so a node comes back after they were away for days. It returns when ctx ends.
-func (a *agent) keepCertificate(ctx context.Context) {
-	select {
-	case <-a.enrolled:
-	case <-ctx.Done():
-		return
-	}
-	for failures := 0; ; {
-		wait := time.Until(a.renewAt)
-		if failures > 0 {
-			wait = renewBackoff.Delay(failures - 1)
-		} else if wait > 0 {
-			wait -= rand.N(wait/8 + 1)
-		}
-		timeout, cancel := context.WithTimeout(ctx, wait)
-		select {
-		case <-timeout.Done():
-		case <-a.renewNow:
-		}
-		cancel()
-		if ctx.Err() != nil {
-			return
-		}
-		err := a.renewCertificate(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err == nil:
-			failures = 0
-			continue
-		case failures == 0:
-			a.log.Warn("cannot renew the certificate, retrying", "err", err)
-		}
-		failures++
-	}
-}
-
-func (a *agent) renewCertificate(ctx context.Context) error {
-	csr, err := identity.NewRequest(a.key)
-	if err != nil {
-		return err
-	}
-	var response fleet.RenewResponse
-	if err := call(ctx, a.client, fleet.AgentRenewPath, fleet.RenewRequest{CSR: csr}, &response); err != nil {
-		return err
-	}
-	if issued, err := identity.IssuedAt(response.Certificate); err == nil { // setCertificate returns the error
-		a.clock.correct(issued)
-	}
-	if err := a.setCertificate(response.Certificate, a.key); err != nil {
-		return err
-	}
-	a.setControllers(response.Controllers)
-	return nil
-}
-
 // makeDir makes the agent's directory. It keeps one that an earlier agent left, with the enrollment.
 func (a *agent) makeDir() error {
-	if !a.ownsMachine {
+	if !a.machine.owned {
 		return os.MkdirAll(a.dir, 0o700)
 	}
 	mounted, err := download.IsMounted(a.dir)
@@ -291,7 +241,7 @@ func (a *agent) enrollmentFile() string { return filepath.Join(a.dir, "enrolled"
 func (a *agent) loadEnrollment() (e enrollment, err error) {
 	text, err := readLimited(a.enrollmentFile(), 2*fleet.MaxAgentResponse)
 	switch {
-	case err == nil && a.ownsMachine && json.Unmarshal(text, &e) == nil:
+	case err == nil && a.machine.owned && json.Unmarshal(text, &e) == nil:
 		return e, nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return e, err
@@ -304,16 +254,20 @@ func (a *agent) loadEnrollment() (e enrollment, err error) {
 }
 
 func (a *agent) saveEnrollment(e enrollment) error {
-	name := a.enrollmentFile()
-	text, err := json.Marshal(e)
-	if err == nil {
-		err = os.WriteFile(name+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(name+".new", name)
-	}
-	if err != nil {
+	if err := saveJSON(a.enrollmentFile(), e); err != nil {
 		return fmt.Errorf("save the enrollment: %w", err)
 	}
 	return nil
+}
+
+// saveJSON replaces a file atomically. It does not sync, since the agent's directory is in RAM.
+func saveJSON(name string, value any) error {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(name+".new", text, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(name+".new", name)
 }

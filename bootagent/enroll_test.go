@@ -74,10 +74,10 @@ func TestEnrollmentIsApplied(t *testing.T) {
 	if err := a.applyEnrollment(key, fleet.EnrollResponse{Certificate: chain, Manifest: manifestFor(t, "x")}); err != nil {
 		t.Fatal(err)
 	}
-	if left := time.Until(a.renewAt); left < 15*time.Hour || left > 16*time.Hour {
+	if left := time.Until(a.session.renewAt); left < 15*time.Hour || left > 16*time.Hour {
 		t.Errorf("the certificate is renewed in %s, want two thirds of a day", left)
 	}
-	if controllers := a.client.Addresses(); len(controllers) != 1 {
+	if controllers := a.session.client.Addresses(); len(controllers) != 1 {
 		t.Errorf("controllers %v", controllers)
 	}
 	other, _, err := identity.NewKey()
@@ -104,8 +104,8 @@ func TestRejectedEnrollmentBecomesPermanentError(t *testing.T) {
 
 // TestEnrollmentIsSavedForTheNextAgent has an agent that dies before the root is switched.
 func TestEnrollmentIsSavedForTheNextAgent(t *testing.T) {
-	a := newAgent(quietLog(), t.TempDir())
-	a.ownsMachine = true
+	a := testAgent(quietLog(), t.TempDir())
+	a.machine.owned = true
 	first, err := a.loadEnrollment()
 	if err != nil {
 		t.Fatal(err)

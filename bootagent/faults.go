@@ -2,13 +2,21 @@ package bootagent
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
@@ -21,10 +29,20 @@ const (
 
 // A faultWatch compares the machine with what the node should have.
 type faultWatch struct {
-	mu         sync.Mutex // held during a comparison
-	machine    machine
+	log             *slog.Logger
+	machine         *machine
+	health          *health
+	reboots         *reboots
+	watchDisks      func(context.Context)
+	recountHardware func(context.Context)
+
+	mu         sync.Mutex                // held during a comparison
 	interfaces []fleet.DeclaredInterface // that the node has booted with
 	last       time.Time                 // of the last comparison
+
+	units        []string  // are the failed units
+	unitsListed  time.Time // is when they were listed
+	unitsChanged time.Time // unitsDir had this modification time then
 }
 
 // settleTime returns how long a fault must last, if what the node should have is new.
@@ -45,16 +63,15 @@ func confirmed(f faults.Finding) time.Duration {
 
 // compareMachine puts the node's faults into its reports. It waits until each new one has gone, is final, or has had
 // the time that patience gives it. So it returns at once on a node without new faults.
-func (a *agent) compareMachine(ctx context.Context, patience func(faults.Finding) time.Duration) {
-	w := &a.faults
+func (w *faultWatch) compareMachine(ctx context.Context, patience func(faults.Finding) time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	status, known := a.health.report(), a.health.faultList()
+	status, known := w.health.report(), w.health.faultList()
 	isNew := func(f faults.Finding) bool {
 		return !slices.ContainsFunc(known, func(k fleet.Fault) bool { return k.Kind == f.Kind && k.Name == f.Name })
 	}
 	for began := time.Now(); ; {
-		found := faults.KeepUnread(w.machine.compare(ctx, w.interfaces), known)
+		found := faults.KeepUnread(w.compare(ctx), known)
 		found, w.last = found[:min(len(found), fleet.MaxFaults)], time.Now()
 		waited := time.Since(began)
 		pending := func(f faults.Finding) bool { return isNew(f) && !f.Final && waited < patience(f) }
@@ -64,69 +81,120 @@ func (a *agent) compareMachine(ctx context.Context, patience func(faults.Finding
 			}
 			continue
 		}
-		if ctx.Err() != nil || status.Compared && slices.ContainsFunc(found, isNew) && a.isStopping(ctx) {
+		if ctx.Err() != nil || status.Compared && slices.ContainsFunc(found, isNew) && w.reboots.isStopping(ctx) {
 			return
 		}
-		a.publishFaults(found, isNew)
+		w.publish(found, isNew)
 		return
 	}
 }
 
-func (a *agent) publishFaults(found []faults.Finding, isNew func(faults.Finding) bool) {
+func (w *faultWatch) publish(found []faults.Finding, isNew func(faults.Finding) bool) {
 	var list []fleet.Fault
 	for _, f := range found {
 		if isNew(f) {
-			a.log.Warn("this node is degraded: " + f.String())
+			w.log.Warn("this node is degraded: " + f.String())
 		}
 		f.Name, f.Reason = kmsg.Clip(f.Name, fleet.MaxFaultText), kmsg.Clip(f.Reason, fleet.MaxFaultText)
 		list = append(list, f.Fault)
 	}
-	if a.health.setFaults(list) {
-		a.timeline.notify()
-	}
-}
-
-// isStopping reports whether the node shuts down or reboots. What it loses then is no fault.
-func (a *agent) isStopping(ctx context.Context) bool {
-	return a.rebooting.Load() || a.faults.machine.isStopping(ctx) || ctx.Err() != nil
+	w.health.setFaults(list)
 }
 
 // watchMachine compares the machine of a running node and counts its hardware, unless that was done a moment ago. It
 // has no timer: keepFiles calls it whenever that wakes up.
-func (a *agent) watchMachine(ctx context.Context) {
-	if !a.health.report().Compared || a.rebooting.Load() {
+func (w *faultWatch) watchMachine(ctx context.Context) {
+	if !w.health.report().Compared || w.reboots.requested.Load() {
 		return
 	}
-	a.faults.mu.Lock()
-	due := time.Since(a.faults.last) >= faultInterval
-	a.faults.mu.Unlock()
+	w.mu.Lock()
+	due := time.Since(w.last) >= faultInterval
+	w.mu.Unlock()
 	if due {
-		a.compareMachine(ctx, confirmed)
-		a.watchDisks(ctx)
-		a.recountHardware(ctx)
+		w.compareMachine(ctx, confirmed)
+		w.watchDisks(ctx)
+		w.recountHardware(ctx)
 	}
 }
 
 // compareAgain compares the machine at once, and lists its units anew. It does nothing before the first comparison.
-func (a *agent) compareAgain(ctx context.Context, patience func(faults.Finding) time.Duration) {
-	if !a.health.report().Compared {
+func (w *faultWatch) compareAgain(ctx context.Context, patience func(faults.Finding) time.Duration) {
+	if !w.health.report().Compared {
 		return
 	}
-	a.faults.mu.Lock()
-	a.faults.machine.unitsListed = time.Time{}
-	a.faults.mu.Unlock()
-	a.compareMachine(ctx, patience)
+	w.mu.Lock()
+	w.unitsListed = time.Time{}
+	w.mu.Unlock()
+	w.compareMachine(ctx, patience)
 }
 
 // forgetInterfaces ends the comparison of interfaces that the node's settings have dropped.
-func (a *agent) forgetInterfaces(ctx context.Context, names []string) {
+func (w *faultWatch) forgetInterfaces(ctx context.Context, names []string) {
 	if len(names) == 0 {
 		return
 	}
-	a.faults.mu.Lock()
-	a.faults.interfaces = slices.DeleteFunc(a.faults.interfaces, func(i fleet.DeclaredInterface) bool {
+	w.mu.Lock()
+	w.interfaces = slices.DeleteFunc(w.interfaces, func(i fleet.DeclaredInterface) bool {
 		return slices.Contains(names, i.Name)
 	})
-	a.faults.mu.Unlock()
-	a.compareAgain(ctx, confirmed)
+	w.mu.Unlock()
+	w.compareAgain(ctx, confirmed)
+}
+
+// unitsDir has a link for each unit that is active. So systemctl has to run only after the directory has changed.
+const unitsDir = "run/systemd/units"
+
+// The longest times between two lists of failed units. "systemctl reset-failed" does not change unitsDir.
+const (
+	unitsInterval       = 15 * time.Minute
+	failedUnitsInterval = time.Minute
+)
+
+// compare returns the faults that the machine has now. A part that cannot be read is one.
+func (w *faultWatch) compare(ctx context.Context) (found []faults.Finding) {
+	if err := w.listFailedUnits(ctx); err != nil {
+		found = append(found, faults.Unread(fleet.FaultUnit, err))
+	}
+	want := faults.Declared{Mounts: w.machine.declaredMounts(), Interfaces: w.interfaces}
+	has := faults.Machine{FailedUnits: w.units}
+	if len(want.Mounts) > 0 {
+		mountinfo, err := os.ReadFile(path.Join(w.machine.root, "proc/self/mountinfo"))
+		if err != nil {
+			found, want.Mounts = append(found, faults.Unread(fleet.FaultMount, err)), nil
+		}
+		has.Mounted = mounttable.ParseMountInfo(string(mountinfo))
+		has.Swaps = mounttable.ParseSwaps(sysfs.Text(w.machine.root, "proc/swaps"))
+		has.Resolve = func(name string) string { return resolveUnmounted(w.machine.root, name, has.Mounted) }
+	}
+	if len(want.Interfaces) > 0 {
+		var err error
+		if has.Devices, err = readDevices(); err != nil {
+			found, want.Interfaces = append(found, faults.Unread(fleet.FaultInterface, err)), nil
+		}
+	}
+	return append(found, faults.Compare(want, has)...)
+}
+
+// listFailedUnits brings w.units up to date. After an error they stay as they were.
+func (w *faultWatch) listFailedUnits(ctx context.Context) error {
+	if !w.machine.hasSystemd() {
+		return nil
+	}
+	var changed time.Time
+	if info, err := os.Stat(path.Join(w.machine.root, unitsDir)); err == nil {
+		changed = info.ModTime()
+	}
+	interval := unitsInterval
+	if len(w.units) > 0 {
+		interval = failedUnitsInterval
+	}
+	if changed.Equal(w.unitsChanged) && time.Since(w.unitsListed) < interval {
+		return nil
+	}
+	list, err := w.machine.systemctl(ctx, listFailed()...)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // an image without systemctl has no units
+		return fmt.Errorf("systemctl list-units: %w", err)
+	}
+	w.units, w.unitsListed, w.unitsChanged = faults.ParseFailedUnits(list), time.Now(), changed
+	return nil
 }

@@ -28,12 +28,12 @@ type watchedNode struct {
 }
 
 func newWatchedNode(t *testing.T) *watchedNode {
-	n := &watchedNode{agent: newAgent(quietLog(), t.TempDir()), t: t, dir: writeTree(t, map[string]string{
+	n := &watchedNode{agent: testAgent(quietLog(), t.TempDir()), t: t, dir: writeTree(t, map[string]string{
 		"etc/fstab": "nfs1:/home /home nfs nofail", "proc/self/mountinfo": "", "state": "running",
 		"run/systemd/system/x": "", "run/systemd/units/x": "", "sys/kernel/uevent_seqnum": "1",
 	})}
-	n.manifest.Node, n.healthyFile = "n1", filepath.Join(n.dir, "healthy")
-	n.faults.machine = machine{root: n.dir, systemctl: func(_ context.Context, args ...string) (string, error) {
+	n.manifest.Node, n.checker.healthyFile = "n1", filepath.Join(n.dir, "healthy")
+	n.machine = machine{root: n.dir, systemctl: func(_ context.Context, args ...string) (string, error) {
 		n.forks.Add(1)
 		return sysfs.Text(n.dir, map[string]string{"list-units": "failed", "is-system-running": "state"}[args[0]]), nil
 	}}
@@ -70,8 +70,8 @@ func (n *watchedNode) configure(s fleet.Settings) fleet.Node {
 func (n *watchedNode) boot() {
 	n.goroutines.Go(func() {
 		n.timeline.reach(fleet.PhaseBooted, "")
-		if n.runner().Run(n.ctx, n.readySteps()[1:]...) == nil {
-			n.keepHealth(n.ctx)
+		if n.runner.Run(n.ctx, n.readySteps()[1:]...) == nil {
+			n.startFeatures(n.ctx, afterReady)
 		}
 	})
 	synctest.Wait()
@@ -80,7 +80,7 @@ func (n *watchedNode) boot() {
 // pass lets the time between two reports pass, and then does what keepFiles does.
 func (n *watchedNode) pass() {
 	time.Sleep(maxReportInterval)
-	n.watchMachine(n.ctx)
+	n.faults.watchMachine(n.ctx)
 	synctest.Wait()
 }
 
@@ -90,7 +90,7 @@ func (n *watchedNode) want(when, want string) {
 	n.t.Helper()
 	synctest.Wait()
 	r := n.report()
-	_, err := os.Stat(n.healthyFile)
+	_, err := os.Stat(n.checker.healthyFile)
 	var got []string
 	for word, is := range map[string]bool{
 		"ready": n.timeline.hasReached(fleet.PhaseReady) && r.Health.Compared, "healthy": err == nil,
@@ -133,7 +133,7 @@ func TestFaultsComeAndGoWhileTheNodeStaysHealthy(t *testing.T) {
 		n.pass()
 		n.want("after a unit failed", "healthy ready munge.service")
 		n.write("failed", "")
-		n.compareAgain(n.ctx, confirmed)
+		n.faults.compareAgain(n.ctx, confirmed)
 		n.want("after systemctl reset-failed and a refresh", "healthy ready")
 		n.write("state", "stopping")
 		n.unmount()
@@ -180,9 +180,9 @@ func TestFaultsQuarantineBySetting(t *testing.T) {
 		n.pass()
 		n.want("after a fault of the running node", "quarantined ready /home drain")
 
-		n.drainNode(n.ctx, "false")
+		n.drain.drainNode(n.ctx, "false")
 		synctest.Wait()
-		n.drainNode(n.ctx, "")
+		n.drain.drainNode(n.ctx, "")
 		n.want("after a rollout was paused", "quarantined ready /home drain")
 
 		s.OnFault = fleet.FaultsReport
@@ -216,7 +216,7 @@ func TestChecksAreRepeatedBySetting(t *testing.T) {
 		n.want("after the repair", "healthy ready drain undrain")
 
 		// A rollout that waits for jobs keeps the node drained.
-		n.drainNode(n.ctx, "false")
+		n.drain.drainNode(n.ctx, "false")
 		n.write("gpu", "")
 		time.Sleep(11 * time.Minute)
 		n.write("gpu", "ok")
@@ -271,7 +271,7 @@ func TestAnInterfaceThatTheSettingsDropIsNoFault(t *testing.T) {
 		n.boot()
 		time.Sleep(2 * linkTimeout)
 		n.want("with the interface", "healthy ready samara-absent")
-		n.forgetInterfaces(n.ctx, []string{"samara-absent"})
+		n.faults.forgetInterfaces(n.ctx, []string{"samara-absent"})
 		n.want("without it", "healthy ready")
 	})
 }
@@ -310,7 +310,7 @@ func TestAPartThatCannotBeReadIsAFault(t *testing.T) {
 			{false, context.DeadlineExceeded, "healthy ready"},
 		} {
 			n := newWatchedNode(t)
-			n.faults.machine.systemctl = func(context.Context, ...string) (string, error) { return "", c.err }
+			n.machine.systemctl = func(context.Context, ...string) (string, error) { return "", c.err }
 			if n.mount(); !c.systemd {
 				noError(t, os.RemoveAll(filepath.Join(n.dir, "run/systemd")))
 			}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net/url"
 	"os"
 	"os/exec"
@@ -29,54 +30,54 @@ const (
 	flashTailLines = 20
 )
 
-// flashStateFile has the last FlashReport, for an agent that is started again.
-func (a *agent) flashStateFile() string { return filepath.Join(a.dir, "firmware.json") }
+// A flasher carries out orders to update firmware.
+type flasher struct {
+	log      *slog.Logger
+	timeline *timeline
+	dir      string
+	health   *health
+	reboots  *reboots
+}
 
-// isFlashing reports whether an update of firmware runs, may still run, or waits for its reboot.
-func (a *agent) isFlashing() bool { return a.health.report().Flash.Running }
+// stateFile has the last FlashReport, for an agent that is started again.
+func (f *flasher) stateFile() string { return filepath.Join(f.dir, "firmware.json") }
 
-// loadFlash takes over the report of an earlier agent. If that one never learned the outcome, the update stays Running.
-func (a *agent) loadFlash() {
+// load takes over the report of an earlier agent. If that one never learned the outcome, the update stays Running.
+func (f *flasher) load() {
 	var r fleet.FlashReport
-	if json.Unmarshal([]byte(sysfs.Text(a.flashStateFile())), &r) == nil {
-		a.updateHealth(func(s *fleet.HealthReport) { s.Flash = r })
+	if json.Unmarshal([]byte(sysfs.Text(f.stateFile())), &r) == nil {
+		f.health.update(func(s *fleet.HealthReport) { s.Flash = r })
 	}
 }
 
-// saveFlash writes the state file.
-func (a *agent) saveFlash(r fleet.FlashReport) error {
-	text, _ := json.Marshal(r) // it has only texts and a flag
-	if err := os.WriteFile(a.flashStateFile()+".new", text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(a.flashStateFile()+".new", a.flashStateFile())
-}
-
-// startFlash starts the command of an order, unless that has been done before or the node cannot run it now.
-func (a *agent) startFlash(ctx context.Context, order fleet.FlashOrder) {
-	a.rebootLock.Lock()
-	defer a.rebootLock.Unlock()
-	last := a.health.report().Flash
-	if last.Running || last.ID == order.ID || !a.ownsMachine || !a.timeline.hasReached(fleet.PhaseBooted) ||
-		a.isGoingDown(ctx) {
+// apply starts the command of an order, unless that has been done before or the node cannot run it now.
+func (f *flasher) apply(ctx context.Context, r response) {
+	if r.Flash == nil || r.Stale { // A controller that lags may not know that the rollout was aborted.
 		return
 	}
-	output := filepath.Join(a.dir, "firmware-"+url.PathEscape(order.ID)+".log")
-	c, err := a.startFlashCommand(order, output)
+	order := *r.Flash
+	f.reboots.beginning.Lock()
+	defer f.reboots.beginning.Unlock()
+	last := f.health.report().Flash
+	if last.Running || last.ID == order.ID || !f.timeline.hasReached(fleet.PhaseBooted) || f.reboots.isGoingDown(ctx) {
+		return
+	}
+	output := filepath.Join(f.dir, "firmware-"+url.PathEscape(order.ID)+".log")
+	c, err := f.startCommand(order, output)
 	switch {
 	case errors.Is(err, fs.ErrExist): // an order before the last
 	case err != nil:
-		a.failFlash(order, fmt.Errorf("cannot start the command: %w", err))
+		f.fail(order, fmt.Errorf("cannot start the command: %w", err))
 	default:
-		a.log.Info("updating firmware; do not reset this node", "command", order.Command, "output", output)
-		a.updateHealth(func(s *fleet.HealthReport) { s.Flash = fleet.FlashReport{ID: order.ID, Running: true} })
-		go a.finishFlash(ctx, order, c, output) // the agent's end does not wait for it
+		f.log.Info("updating firmware; do not reset this node", "command", order.Command, "output", output)
+		f.health.update(func(s *fleet.HealthReport) { s.Flash = fleet.FlashReport{ID: order.ID, Running: true} })
+		go f.finish(ctx, order, c, output) // the agent's end does not wait for it
 	}
 }
 
-// startFlashCommand starts a command if its output file is new, which makes that file the record that it has run.
-func (a *agent) startFlashCommand(order fleet.FlashOrder, output string) (*exec.Cmd, error) {
-	if err := os.MkdirAll(a.dir, 0o755); err != nil {
+// startCommand starts a command if its output file is new, which makes that file the record that it has run.
+func (f *flasher) startCommand(order fleet.FlashOrder, output string) (*exec.Cmd, error) {
+	if err := os.MkdirAll(f.dir, 0o755); err != nil {
 		return nil, err
 	}
 	out, err := os.OpenFile(output, os.O_WRONLY|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o600)
@@ -84,7 +85,7 @@ func (a *agent) startFlashCommand(order fleet.FlashOrder, output string) (*exec.
 		return nil, err
 	}
 	defer func() { _ = out.Close() }() // the command has its own copy
-	if err := a.saveFlash(fleet.FlashReport{ID: order.ID, Running: true}); err != nil {
+	if err := saveJSON(f.stateFile(), fleet.FlashReport{ID: order.ID, Running: true}); err != nil {
 		return nil, err
 	}
 	c := host.SiteCommand(context.Background(), order.Command)
@@ -93,23 +94,23 @@ func (a *agent) startFlashCommand(order fleet.FlashOrder, output string) (*exec.
 	return c, err
 }
 
-// finishFlash waits for the command, and then has the node reboot or reports the failure. A command that ends during a
+// finish waits for the command, and then has the node reboot or reports the failure. A command that ends during a
 // shutdown has neither effect, unless the shutdown is canceled: it may have begun the shutdown itself.
-func (a *agent) finishFlash(ctx context.Context, order fleet.FlashOrder, c *exec.Cmd, output string) {
+func (f *flasher) finish(ctx context.Context, order fleet.FlashOrder, c *exec.Cmd, output string) {
 	err := c.Wait()
 	lines := lastLines(output)
 	for _, line := range lines {
-		a.log.Info("firmware update: " + line)
+		f.log.Info("firmware update: " + line)
 	}
-	for a.isGoingDown(ctx) {
+	for f.reboots.isGoingDown(ctx) {
 		if retry.Sleep(ctx, time.Minute) != nil {
 			return
 		}
 	}
 	if err == nil {
-		a.log.Info("the firmware update has succeeded, rebooting by the firmware")
-		a.rebooting.Store(true)
-		a.timeline.notify()
+		f.log.Info("the firmware update has succeeded, rebooting by the firmware")
+		f.reboots.requested.Store(true)
+		f.timeline.notify()
 		return
 	}
 	if len(lines) > 0 {
@@ -117,19 +118,14 @@ func (a *agent) finishFlash(ctx context.Context, order fleet.FlashOrder, c *exec
 		_, _ = end.Write([]byte(strings.Join(lines, " ")))
 		err = fmt.Errorf("%w: %s", err, end)
 	}
-	a.failFlash(order, err)
+	f.fail(order, err)
 }
 
-// isGoingDown is like isStopping, but stays true late in a reboot, when systemd no longer answers.
-func (a *agent) isGoingDown(ctx context.Context) bool {
-	return a.rebootsItself.Load() || a.isStopping(ctx)
-}
-
-func (a *agent) failFlash(order fleet.FlashOrder, err error) {
-	a.log.Error("the firmware update has failed, so this node does not reboot", "err", err)
+func (f *flasher) fail(order fleet.FlashOrder, err error) {
+	f.log.Error("the firmware update has failed, so this node does not reboot", "err", err)
 	r := fleet.FlashReport{ID: order.ID, Failure: clip(err.Error())}
-	_ = a.saveFlash(r) // then another agent reports that the update may still run
-	a.updateHealth(func(s *fleet.HealthReport) { s.Flash = r })
+	_ = saveJSON(f.stateFile(), r) // then another agent reports that the update may still run
+	f.health.update(func(s *fleet.HealthReport) { s.Flash = r })
 }
 
 // lastLines returns the last lines of a file. A progress bar ends each of its lines with a carriage return.

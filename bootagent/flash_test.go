@@ -21,7 +21,7 @@ import (
 
 func newFlashNode(t *testing.T) *watchedNode {
 	n := newWatchedNode(t)
-	n.ownsMachine = true
+	n.machine.owned = true
 	n.timeline.reach(fleet.PhaseBooted, "")
 	return n
 }
@@ -48,7 +48,7 @@ func TestAFirmwareUpdateRunsOnceAndThenReboots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFlashNode(t)
 		var log bytes.Buffer
-		n.log = slog.New(slog.NewTextHandler(&log, nil))
+		n.flash.log = slog.New(slog.NewTextHandler(&log, nil))
 		for range 2 {
 			n.orderFlash("a", n.logs("flash")+`; seq 5000; printf '50%%\rverified'`)
 			n.want("after the order", "rebooting flash")
@@ -76,12 +76,12 @@ func TestAFailedFirmwareUpdateIsNeitherRepeatedNorFollowedByAReboot(t *testing.T
 		fail("a")
 		n.want("after another order, and the first one again", "a b")
 
-		restarted := newAgent(quietLog(), n.agent.dir)
-		restarted.loadFlash()
+		restarted := testAgent(quietLog(), n.agent.dir)
+		restarted.flash.load()
 		if got := restarted.health.report().Flash; got.ID != "b" || got != n.report().Health.Flash {
 			t.Errorf("a restarted agent reports %+v, want the failure of b", got)
 		}
-		n.requestReboot()
+		n.reboots.request()
 		n.want("after a person has asked for a reboot", "rebooting a b")
 	})
 }
@@ -89,9 +89,9 @@ func TestAFailedFirmwareUpdateIsNeitherRepeatedNorFollowedByAReboot(t *testing.T
 func TestAFirmwareUpdateDoesNotStart(t *testing.T) {
 	order := &fleet.FlashOrder{ID: "a", Command: "true"}
 	for name, prepare := range map[string]func(*watchedNode, *fleet.ReportResponse){
-		"on a peer":                   func(n *watchedNode, _ *fleet.ReportResponse) { n.ownsMachine = false },
-		"during the boot":             func(n *watchedNode, _ *fleet.ReportResponse) { n.timeline = newTimeline() },
-		"before a reboot":             func(n *watchedNode, _ *fleet.ReportResponse) { n.requestReboot() },
+		"on a peer":                   func(n *watchedNode, _ *fleet.ReportResponse) { n.machine.owned = false },
+		"during the boot":             func(n *watchedNode, _ *fleet.ReportResponse) { n.flash.timeline = newTimeline() },
+		"before a reboot":             func(n *watchedNode, _ *fleet.ReportResponse) { n.reboots.request() },
 		"during a shutdown":           func(n *watchedNode, _ *fleet.ReportResponse) { n.write("state", "stopping") },
 		"from a controller that lags": func(_ *watchedNode, r *fleet.ReportResponse) { r.Stale = true },
 	} {
@@ -129,17 +129,17 @@ func TestNothingDisturbsAFirmwareUpdate(t *testing.T) {
 	n.orderFlash("a", command)
 	n.applyResponse(n.ctx, fleet.ReportResponse{})
 	n.orderFlash("b", n.logs("b"))
-	n.requestReboot()
-	n.drainNode(n.ctx, "true")
+	n.reboots.request()
+	n.drain.drainNode(n.ctx, "true")
 	n.goroutines.Wait()
-	if undrain := n.undrainCommand(n.ctx); undrain != "" || n.report().Rebooting {
+	if undrain := n.drain.undrainCommand(n.ctx); undrain != "" || n.report().Rebooting {
 		t.Errorf("the node would run the undrain command %q, or reboots: %t", undrain, n.report().Rebooting)
 	}
 	n.close()
 
 	restarted := newFlashNode(t)
-	restarted.agent.dir = n.agent.dir
-	restarted.loadFlash()
+	restarted.flash.dir = n.agent.dir
+	restarted.flash.load()
 	restarted.orderFlash("a", n.logs("again"))
 	restarted.wantFlash("after a restart", fleet.FlashReport{ID: "a", Running: true})
 

@@ -57,26 +57,80 @@ func readHardware(root string) hardware {
 	return h
 }
 
-// countHardware returns the machine's hardware, and puts it into the node's reports.
-func (a *agent) countHardware() hardware {
-	found := readHardware(a.faults.machine.root)
-	a.updateHealth(func(s *fleet.HealthReport) {
-		s.Hardware, s.SoftReboot, s.LegacySystemd = found.summary(), hasSoftReboot("/"), a.hasLegacySystemd()
+// Drivers can add the memory of a device to the system's, and MemTotal then includes it. NVIDIA's does so for the
+// coherent GPUs of GH200 and GB200. That memory is not the node's: it comes and goes with the driver and its options,
+// and a scheduler must not give it to jobs as RAM.
+
+// driverMemory is the memory that drivers have added, in MiB.
+type driverMemory struct {
+	all       int
+	expanders int // the part that is meant as RAM: CXL, persistent memory and virtio-mem
+}
+
+// readDriverMemory reads /proc and /sys below root. The kernel lists such memory in /proc/iomem as
+// "System RAM (DRIVER)" (add_memory_driver_managed in mm/memory_hotplug.c). MemTotal has only its online blocks.
+func readDriverMemory(root string) (m driverMemory) {
+	blocks := filepath.Join(root, "sys/devices/system/memory")
+	blockSize, err := strconv.ParseUint(sysfs.Text(blocks, "block_size_bytes"), 16, 64)
+	if err != nil || blockSize == 0 {
+		return m // without memory hotplug, no driver can add any
+	}
+	for line := range strings.Lines(sysfs.Text(root, "proc/iomem")) {
+		var first, last uint64
+		var driver string
+		if n, _ := fmt.Sscanf(strings.TrimSpace(line), "%x-%x : System RAM %s", &first, &last, &driver); n < 3 {
+			continue
+		}
+		for block := first / blockSize; block < (last+1)/blockSize; block++ {
+			if sysfs.Text(blocks, fmt.Sprintf("memory%d", block), "state") != "online" {
+				continue
+			}
+			m.all += int(blockSize >> 20)
+			if driver == "(kmem)" || driver == "(virtio_mem)" {
+				m.expanders += int(blockSize >> 20)
+			}
+		}
+	}
+	return m
+}
+
+// A hardwareWatch decides when the hardware is counted, and when its disks and parts are read.
+type hardwareWatch struct {
+	machine   *machine
+	health    *health
+	inventory *inventory
+	parts     *machineParts
+
+	devices string // is the deviceStamp at the last count; it belongs to keepFiles
+}
+
+// count returns the machine's hardware, and puts it into the node's reports.
+func (w *hardwareWatch) count() hardware {
+	found := readHardware(w.machine.root)
+	w.health.update(func(s *fleet.HealthReport) {
+		s.Hardware, s.SoftReboot, s.LegacySystemd = found.summary(), hasSoftReboot("/"), w.machine.hasLegacySystemd()
 	})
 	return found
 }
 
-// recountHardware counts the hardware of a running node and finds its disks and parts, if they may have changed.
-func (a *agent) recountHardware(ctx context.Context) {
-	stamp := deviceStamp(a.faults.machine.root)
-	if a.parts.isDue(stamp) && !a.isFlashing() { // a device that is being updated must not be asked anything
-		a.readParts(stamp)
+// recount counts the hardware of a running node and finds its disks and parts, if they may have changed.
+func (w *hardwareWatch) recount(ctx context.Context) {
+	stamp := deviceStamp(w.machine.root)
+	if w.parts.isDue(stamp) && !w.health.isFlashing() { // a device that is being updated must not be asked anything
+		w.parts.startReading(stamp)
 	}
-	if stamp != a.health.devices {
-		a.health.devices = stamp
-		a.countHardware()
-		a.rescanDisks(ctx, false)
+	if stamp != w.devices {
+		w.devices = stamp
+		w.count()
+		w.inventory.rescan(ctx, false)
 	}
+}
+
+// await takes the first readings after the boot.
+func (w *hardwareWatch) await(ctx context.Context) {
+	w.awaitDevices(ctx)
+	w.inventory.await(ctx)
+	w.parts.await(ctx)
 }
 
 // deviceTimeout is how long a node that has booted waits for drivers to find their devices.
@@ -84,8 +138,8 @@ const deviceTimeout = 15 * time.Second
 
 // awaitDevices waits for devices that are still coming, and counts them. systemd ends the boot without waiting for
 // udev to load drivers, and the driver of NVMe starts its controllers in the background.
-func (a *agent) awaitDevices(ctx context.Context) {
-	root := a.faults.machine.root
+func (w *hardwareWatch) awaitDevices(ctx context.Context) {
+	root := w.machine.root
 	if !devicesAreComing(root) {
 		return
 	}
@@ -95,7 +149,7 @@ func (a *agent) awaitDevices(ctx context.Context) {
 			break
 		}
 	}
-	a.countHardware()
+	w.count()
 }
 
 func devicesAreComing(root string) bool {
@@ -119,8 +173,7 @@ func (h hardware) memoryGiB() int { return (h.memoryMiB + 1<<10 - 1) >> 10 }
 // countCPUGroups returns the number of sockets or of cores: how many different lists of siblings the CPUs have.
 func countCPUGroups(root, list string) int {
 	groups := map[string]bool{}
-	files, _ := filepath.Glob(filepath.Join(root, "sys/devices/system/cpu/cpu[0-9]*/topology", list))
-	for _, file := range files {
+	for _, file := range sysfs.Glob(root, "sys/devices/system/cpu/cpu[0-9]*/topology", list) {
 		groups[sysfs.Text(file)] = true
 	}
 	return len(groups)
@@ -164,8 +217,7 @@ func gpuFiles(gpus []string) string {
 
 func readLinks(root string) []int {
 	var links []int
-	ports, _ := filepath.Glob(filepath.Join(root, "sys/class/net/*/device"))
-	for _, device := range ports {
+	for _, device := range sysfs.Glob(root, "sys/class/net/*/device") {
 		port := filepath.Dir(device)
 		if sysfs.Text(port, "carrier") == "1" && !parts.IsVirtualFunction(device) {
 			links = append(links, max(0, sysfs.Number(port, "speed"))/1000)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -24,23 +25,11 @@ const (
 	hardwareInterval = 5 * time.Second // between looks at hardware that is missing: a link may still come
 )
 
-// health is what the node found out about its machine.
+// health is what the node found out about its machine. Several features write their part of it. One mutex guards all
+// parts, so that a report has them as they were at one moment.
 type health struct {
-	changed chan fleet.HealthChecks // has the new ones after the configuration of a quarantined node changed
-	wake    chan struct{}           // has a value after the faults, the disks, the baseline or the policy changed
-
-	// These belong to checkHealth, and then to keepHealth.
-	checks       fleet.HealthChecks
-	checked      time.Time // when they last ended
-	checkFailure string    // why they fail; "" if they pass, or if missing hardware still has time
-	repeated     bool      // they were to be repeated when they last ended, or since
-	lackedDisks  bool      // they have not run, since the disks were not as declared
-	missingSince time.Time // when hardware was first missing; zero if none is
-
-	burnInFailure string // as checkFailure
-	mismatch      string // the failure of the baseline that the last verdict has seen
-
-	devices string // deviceStamp at the last count; belongs to keepFiles
+	timeline *timeline
+	wake     chan struct{} // has a value after the faults, the disks, the baseline or the policy changed
 
 	mu     sync.Mutex
 	status fleet.HealthReport
@@ -67,16 +56,26 @@ func (h *health) snapshot() (fleet.HealthReport, []fleet.Fault) {
 	return h.status, h.faults
 }
 
-// setFaults records the result of a comparison, and reports whether that changed something.
-func (h *health) setFaults(faults []fleet.Fault) bool {
+func (h *health) addTo(r *fleet.Report) {
+	r.Health, r.Faults = h.snapshot()
+	r.Health.Withdrawal = cmp.Or(r.Health.Withdrawal, fleet.WithdrawalPossible)
+}
+
+func (h *health) applyPolicy(_ context.Context, r response) { h.setPolicy(r.Health) }
+
+// isFlashing reports whether an update of firmware runs, may still run, or waits for its reboot.
+func (h *health) isFlashing() bool { return h.report().Flash.Running }
+
+// setFaults records the result of a comparison, and triggers a report if it differs.
+func (h *health) setFaults(faults []fleet.Fault) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.status.Compared && slices.Equal(h.faults, faults) {
-		return false
+		return
 	}
 	h.status.Compared, h.faults = true, faults
 	retry.Wake(h.wake)
-	return true
+	h.timeline.notify()
 }
 
 func (h *health) setPolicy(p fleet.HealthPolicy) {
@@ -94,50 +93,84 @@ func (h *health) currentPolicy() fleet.HealthPolicy {
 	return h.policy
 }
 
-// updateHealth changes the status, and triggers a report if it differs.
-func (a *agent) updateHealth(change func(*fleet.HealthReport)) {
-	a.health.mu.Lock()
-	defer a.health.mu.Unlock()
-	before := a.health.status
-	if change(&a.health.status); a.health.status != before {
-		a.timeline.notify()
+// update changes the status, and triggers a report if it differs.
+func (h *health) update(change func(*fleet.HealthReport)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	before := h.status
+	if change(&h.status); h.status != before {
+		h.timeline.notify()
+	}
+}
+
+// A healthChecker runs the health checks and the burn-in, and decides whether the node is quarantined.
+type healthChecker struct {
+	log        *slog.Logger
+	manifest   *fleet.Manifest
+	goroutines *sync.WaitGroup
+	health     *health
+	disks      *disks
+	hardware   *hardwareWatch
+	faults     *faultWatch
+	drain      *drain
+	resets     *linkResets
+	isStopping func(context.Context) bool
+
+	healthyFile string                  // exists once the node has passed its health checks
+	changed     chan fleet.HealthChecks // has the new ones after the configuration of a quarantined node changed
+
+	// These belong to checkHealth, and then to keepHealth.
+	checks       fleet.HealthChecks
+	checked      time.Time // when they last ended
+	checkFailure string    // why they fail; "" if they pass, or if missing hardware still has time
+	repeated     bool      // they were to be repeated when they last ended, or since
+	lackedDisks  bool      // they have not run, since the disks were not as declared
+	missingSince time.Time // when hardware was first missing; zero if none is
+
+	burnInFailure string // as checkFailure
+	mismatch      string // the failure of the baseline that the last verdict has seen
+}
+
+func (c *healthChecker) apply(_ context.Context, r response) {
+	if r.Checks != nil {
+		select {
+		case c.changed <- *r.Checks:
+		default:
+		}
 	}
 }
 
 // checkHealth returns once the node passes its health checks and has compared its machine. While it fails them, it is
 // quarantined. Unless the policy repeats them, the site's commands run again only after the configuration of the checks
 // has changed: a test of GPUs takes minutes, and its result does not change without a repair.
-func (a *agent) checkHealth(ctx context.Context) (string, error) {
-	h := &a.health
-	a.goroutines.Go(func() {
-		a.awaitDevices(ctx)
-		a.awaitInventory(ctx)
-		a.awaitParts(ctx)
-		a.compareMachine(ctx, settleTime)
+func (c *healthChecker) checkHealth(ctx context.Context) (string, error) {
+	c.goroutines.Go(func() {
+		c.hardware.await(ctx)
+		c.faults.compareMachine(ctx, settleTime)
 	})
-	a.goroutines.Go(func() { a.awaitBaseline(ctx) })
-	h.checks = a.manifest.Checks
-	a.verifyDisks(ctx, linkTimeout)
-	a.check(ctx)
-	for healthy := false; ctx.Err() == nil; a.awaitHealthChange(ctx) {
-		compared := h.report().Compared
+	c.goroutines.Go(func() { c.health.awaitBaseline(ctx) })
+	c.checks = c.manifest.Checks
+	c.disks.compare(ctx, linkTimeout)
+	c.check(ctx)
+	for healthy := false; ctx.Err() == nil; c.awaitHealthChange(ctx) {
+		compared := c.health.report().Compared
 		if !healthy {
-			waits := !h.missingSince.IsZero() || h.currentPolicy().Quarantine && !compared || h.awaitsBaseline()
-			if a.publishVerdict(a.verdict()) != "" || waits {
+			waits := !c.missingSince.IsZero() || c.health.currentPolicy().Quarantine && !compared || c.health.awaitsBaseline()
+			if c.publishVerdict(c.verdict()) != "" || waits {
 				continue
 			}
-			h.burnInFailure = a.burnIn(ctx)
-			if a.publishVerdict(a.verdict()) != "" || ctx.Err() != nil {
+			c.burnInFailure = c.burnIn(ctx)
+			if c.publishVerdict(c.verdict()) != "" || ctx.Err() != nil {
 				continue
 			}
-			if err := a.writeHealthyFile(); err != nil {
+			if err := c.writeHealthyFile(); err != nil {
 				return "", err
 			}
 			healthy = true
-			h.settleBaseline()
+			c.health.settleBaseline()
 		}
 		if compared {
-			return strings.Join(slices.Sorted(maps.Keys(h.checks.Commands)), " "), nil
+			return strings.Join(slices.Sorted(maps.Keys(c.checks.Commands)), " "), nil
 		}
 	}
 	return "", context.Cause(ctx)
@@ -145,91 +178,88 @@ func (a *agent) checkHealth(ctx context.Context) (string, error) {
 
 // keepHealth quarantines a node that was ready while it has a reason to, until ctx ends. The node is drained then, but
 // does not reboot.
-func (a *agent) keepHealth(ctx context.Context) {
+func (c *healthChecker) keepHealth(ctx context.Context) {
 	var jobs background
 	defer jobs.stop()
-	for drain := ""; ctx.Err() == nil; a.awaitHealthChange(ctx) {
-		failure, was := a.verdict(), a.drain.quarantined.Load()
-		command := a.health.currentPolicy().Drain
-		if failure != "" && !was && a.isStopping(ctx) {
+	for drain := ""; ctx.Err() == nil; c.awaitHealthChange(ctx) {
+		failure, was := c.verdict(), c.drain.quarantined.Load()
+		command := c.health.currentPolicy().Drain
+		if failure != "" && !was && c.isStopping(ctx) {
 			continue
 		}
 		var err error
-		switch a.drain.quarantined.Store(failure != ""); {
+		switch c.drain.quarantined.Store(failure != ""); {
 		case failure != "" && (!was || command != drain):
-			err, drain = os.Remove(a.healthyFile), command
-			jobs.replace(ctx, func(ctx context.Context) { a.runDrain(ctx, command) })
+			err, drain = os.Remove(c.healthyFile), command
+			jobs.replace(ctx, func(ctx context.Context) { c.drain.runDrain(ctx, command) })
 		case failure == "" && was:
-			a.log.Info("this node has left its quarantine")
-			err = a.writeHealthyFile()
-			jobs.replace(ctx, a.undrainNode)
+			c.log.Info("this node has left its quarantine")
+			err = c.writeHealthyFile()
+			jobs.replace(ctx, c.drain.undrainNode)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			a.log.Error("cannot change the file that lets services take jobs", "err", err)
+			c.log.Error("cannot change the file that lets services take jobs", "err", err)
 		}
-		a.publishVerdict(failure)
+		c.publishVerdict(failure)
 	}
 }
 
 // awaitHealthChange returns when the verdict may have changed, or ctx ends. It runs the health checks if they are due.
-func (a *agent) awaitHealthChange(ctx context.Context) {
-	h := &a.health
+func (c *healthChecker) awaitHealthChange(ctx context.Context) {
 	var due <-chan time.Time
-	if !h.missingSince.IsZero() {
-		due = time.After(hardwareInterval - time.Since(h.checked))
-	} else if interval := h.currentPolicy().Interval; interval > 0 {
-		due, h.repeated = time.After(interval-time.Since(h.checked)), true
-	} else if h.repeated && h.checkFailure != "" { // a last run, or the quarantine would outlast a repair
+	if !c.missingSince.IsZero() {
+		due = time.After(hardwareInterval - time.Since(c.checked))
+	} else if interval := c.health.currentPolicy().Interval; interval > 0 {
+		due, c.repeated = time.After(interval-time.Since(c.checked)), true
+	} else if c.repeated && c.checkFailure != "" { // a last run, or the quarantine would outlast a repair
 		due = time.After(0)
 	}
 	select {
-	case <-h.wake:
-		if !h.lackedDisks || a.diskVerdict() != "" {
+	case <-c.health.wake:
+		if !c.lackedDisks || c.disks.verdict() != "" {
 			return
 		}
 	case <-ctx.Done():
 		return
 	case <-due:
-	case checks := <-h.changed:
-		if checks.ID() == h.checks.ID() { // a controller sent them twice
+	case checks := <-c.changed:
+		if checks.ID() == c.checks.ID() { // a controller sent them twice
 			return
 		}
-		h.checks, h.missingSince = checks, time.Time{}
-		a.updateHealth(func(s *fleet.HealthReport) { s.Checks = checks.ID() }) // or controllers send them again
+		c.checks, c.missingSince = checks, time.Time{}
+		c.health.update(func(s *fleet.HealthReport) { s.Checks = checks.ID() }) // or controllers send them again
 	}
-	host.AtNormalPriority(func() { a.check(ctx) })
+	host.AtNormalPriority(func() { c.check(ctx) })
 }
 
 // check runs the health checks once: the site's commands if no hardware is missing and the disks are as declared.
-func (a *agent) check(ctx context.Context) {
-	h := &a.health
-	disks := a.diskVerdict()
-	h.lackedDisks = disks != ""
-	switch missing := a.countHardware().missing(h.checks.Hardware); {
-	case h.lackedDisks:
-		h.missingSince, h.checkFailure = time.Time{}, disks
+func (c *healthChecker) check(ctx context.Context) {
+	disks := c.disks.verdict()
+	c.lackedDisks = disks != ""
+	switch missing := c.hardware.count().missing(c.checks.Hardware); {
+	case c.lackedDisks:
+		c.missingSince, c.checkFailure = time.Time{}, disks
 	case missing == "":
-		h.missingSince, h.checkFailure = time.Time{}, a.runChecks(ctx, h.checks)
-	case h.missingSince.IsZero():
-		h.missingSince = time.Now()
-	case time.Since(h.missingSince) > linkTimeout:
-		h.checkFailure = fmt.Sprintf("the machine has %s; repair it, or correct what it must have; "+
-			"samara node hardware %s", missing, a.manifest.Node)
+		c.missingSince, c.checkFailure = time.Time{}, c.runChecks(ctx, c.checks)
+	case c.missingSince.IsZero():
+		c.missingSince = time.Now()
+	case time.Since(c.missingSince) > linkTimeout:
+		c.checkFailure = fmt.Sprintf("the machine has %s; repair it, or correct what it must have; "+
+			"samara node hardware %s", missing, c.manifest.Node)
 	}
-	h.checked, h.repeated = time.Now(), h.currentPolicy().Interval > 0
+	c.checked, c.repeated = time.Now(), c.health.currentPolicy().Interval > 0
 }
 
 // verdict returns why the node must be quarantined, or "".
-func (a *agent) verdict() string {
-	h := &a.health
-	h.mismatch = h.baselineFailure()
-	return cmp.Or(a.diskVerdict(), h.checkFailure, h.burnInFailure, a.faultVerdict(), h.mismatch)
+func (c *healthChecker) verdict() string {
+	c.mismatch = c.health.baselineFailure()
+	return cmp.Or(c.disks.verdict(), c.checkFailure, c.burnInFailure, c.faultVerdict(), c.mismatch)
 }
 
 // faultVerdict returns why the node must be quarantined for its faults, or "".
-func (a *agent) faultVerdict() string {
-	faults := a.health.faultList()
-	if len(faults) == 0 || !a.health.currentPolicy().Quarantine {
+func (c *healthChecker) faultVerdict() string {
+	faults := c.health.faultList()
+	if len(faults) == 0 || !c.health.currentPolicy().Quarantine {
 		return ""
 	}
 	more := ""
@@ -237,44 +267,44 @@ func (a *agent) faultVerdict() string {
 		more = fmt.Sprintf(" (and %d more)", len(faults)-1)
 	}
 	return fmt.Sprintf("%s%s; repair it, or let the node take jobs: samara node set %s --on-fault report",
-		faults[0], more, a.manifest.Node)
+		faults[0], more, c.manifest.Node)
 }
 
 // publishVerdict puts a verdict into the node's reports, and returns it. Controllers take the ID of checks without a
 // failure for checks that have passed, so it publishes nothing while missing hardware still has time.
-func (a *agent) publishVerdict(failure string) string {
-	if failure == "" && !a.health.missingSince.IsZero() && a.health.report().Failure == "" {
+func (c *healthChecker) publishVerdict(failure string) string {
+	if failure == "" && !c.missingSince.IsZero() && c.health.report().Failure == "" {
 		return ""
 	}
-	if failure != "" && clip(failure) != a.health.report().Failure {
-		a.log.Error("this node is quarantined: " + failure)
+	if failure != "" && clip(failure) != c.health.report().Failure {
+		c.log.Error("this node is quarantined: " + failure)
 	}
-	id, mismatch := a.health.checks.ID(), failure != "" && failure == a.health.mismatch
-	a.updateHealth(func(s *fleet.HealthReport) { s.Failure, s.Mismatch, s.Checks = clip(failure), mismatch, id })
+	id, mismatch := c.checks.ID(), failure != "" && failure == c.mismatch
+	c.health.update(func(s *fleet.HealthReport) { s.Failure, s.Mismatch, s.Checks = clip(failure), mismatch, id })
 	return failure
 }
 
 // writeHealthyFile starts the services that take jobs, which wait for the file.
-func (a *agent) writeHealthyFile() error {
-	err := os.MkdirAll(filepath.Dir(a.healthyFile), 0o755)
+func (c *healthChecker) writeHealthyFile() error {
+	err := os.MkdirAll(filepath.Dir(c.healthyFile), 0o755)
 	if err == nil {
-		err = os.WriteFile(a.healthyFile, nil, 0o644)
+		err = os.WriteFile(c.healthyFile, nil, 0o644)
 	}
 	return err
 }
 
 // runChecks runs the site's commands. It returns which one fails, and why, or "".
-func (a *agent) runChecks(ctx context.Context, checks fleet.HealthChecks) string {
+func (c *healthChecker) runChecks(ctx context.Context, checks fleet.HealthChecks) string {
 	for _, name := range slices.Sorted(maps.Keys(checks.Commands)) {
-		a.log.Info("running health check " + name)
+		c.log.Info("running health check " + name)
 		run := func() error { return host.RunCommand(ctx, checks.Commands[name], checks.Timeout) }
-		if err := a.resets.retry(ctx, run); err != nil {
+		if err := c.resets.retry(ctx, run); err != nil {
 			repair := "repair the node and reboot it"
-			if a.health.currentPolicy().Interval > 0 {
+			if c.health.currentPolicy().Interval > 0 {
 				repair = "repair the node"
 			}
 			return fmt.Sprintf("health check %s fails: %v; %s, or let it pass: samara node set %s --check %s=true",
-				name, err, repair, a.manifest.Node, name)
+				name, err, repair, c.manifest.Node, name)
 		}
 	}
 	return ""

@@ -78,14 +78,15 @@ func TestMissingHardwareIsFound(t *testing.T) {
 
 func TestAFailedCheckQuarantinesTheNode(t *testing.T) {
 	n := fleet.Node{Name: "n1", Settings: fleet.Settings{Checks: map[string]string{"gpu": "echo GPU 3 is gone >&2; exit 4"}}}
-	a := newAgent(quietLog(), t.TempDir())
-	a.manifest.Node, a.faults.machine.root = n.Name, writeTree(t, map[string]string{"proc/cpuinfo": "processor : 0"})
-	if got := a.runChecks(t.Context(), n.HealthChecks()); !strings.Contains(got, "gpu") || !strings.Contains(got, "exit status 4: GPU 3 is gone") {
+	a := testAgent(quietLog(), t.TempDir())
+	a.manifest.Node, a.machine.root = n.Name, writeTree(t, map[string]string{"proc/cpuinfo": "processor : 0"})
+	got := a.checker.runChecks(t.Context(), n.HealthChecks())
+	if !strings.Contains(got, "gpu") || !strings.Contains(got, "exit status 4: GPU 3 is gone") {
 		t.Errorf("got %q", got)
 	}
 	n.Checks, n.CheckTimeout = map[string]string{"late": "sleep 60 & wait"}, "1s"
 	began := time.Now()
-	got := a.runChecks(t.Context(), n.HealthChecks())
+	got = a.checker.runChecks(t.Context(), n.HealthChecks())
 	_, after, _ := strings.Cut(got, "no result after ")
 	timeout, _, _ := strings.Cut(after, ";")
 	settings.Observe(t, n, "check_timeout", timeout)
@@ -97,23 +98,23 @@ func TestAFailedCheckQuarantinesTheNode(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	a.manifest.Checks = fleet.HealthChecks{Commands: map[string]string{"mount": "false"}, Timeout: time.Minute}
-	a.healthyFile = filepath.Join(t.TempDir(), "samara", "healthy")
+	a.checker.healthyFile = filepath.Join(t.TempDir(), "samara", "healthy")
 	done := make(chan error, 1)
-	go func() { _, err := a.checkHealth(ctx); done <- err }()
+	go func() { _, err := a.checker.checkHealth(ctx); done <- err }()
 	for a.health.report().Failure == "" {
 		<-a.timeline.changed
 	}
 	if h := a.health.report(); !strings.Contains(h.Failure, "samara node set n1 --check mount=true") || h.Checks != a.manifest.Checks.ID() || h.Hardware.CPUs == 0 {
 		t.Errorf("the node reports %+v", h)
 	}
-	if _, err := os.Stat(a.healthyFile); err == nil {
+	if _, err := os.Stat(a.checker.healthyFile); err == nil {
 		t.Error("services that take jobs start on a quarantined node")
 	}
-	a.health.changed <- fleet.HealthChecks{Commands: map[string]string{"mount": "true"}, Timeout: time.Minute}
+	a.checker.changed <- fleet.HealthChecks{Commands: map[string]string{"mount": "true"}, Timeout: time.Minute}
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(a.healthyFile); err != nil || a.health.report().Failure != "" {
+	if _, err := os.Stat(a.checker.healthyFile); err != nil || a.health.report().Failure != "" {
 		t.Errorf("after the check was corrected: %v, %+v", err, a.health.report())
 	}
 }

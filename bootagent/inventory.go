@@ -2,10 +2,9 @@ package bootagent
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,10 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/blockdev"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/lib/jsonhash"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // maxInventory bounds the inventory that a controller gets on request, in bytes. It has room for 300 disks.
@@ -27,6 +30,13 @@ const (
 // An inventory is the disks that the agent found last, and whether controllers have them. Its methods may be called
 // from any goroutine.
 type inventory struct {
+	log        *slog.Logger
+	timeline   *timeline
+	manifest   *fleet.Manifest
+	machine    *machine
+	goroutines *sync.WaitGroup
+
+	scanner  blockdev.Scanner
 	scanning sync.Mutex // held during a scan of a running node
 	stamp    string     // of the scanner before that scan
 
@@ -45,8 +55,7 @@ func (i *inventory) set(found fleet.DiskInventory) bool {
 		found.Disks = slices.DeleteFunc(slices.Clone(found.Disks), isRemote)
 		text, _ = json.Marshal(found)
 	}
-	sum := sha256.Sum256(text)
-	id := hex.EncodeToString(sum[:8])
+	id := jsonhash.Of(found, 8)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if id == i.id {
@@ -80,6 +89,12 @@ func (i *inventory) addTo(r *fleet.Report) {
 	i.isNew, i.wanted = false, false
 }
 
+func (i *inventory) apply(_ context.Context, r response) {
+	if r.WantInventory && r.report.Inventory == nil && i.want() {
+		i.timeline.notify()
+	}
+}
+
 // want records a controller's request, and reports whether the next report will meet it.
 func (i *inventory) want() bool {
 	i.mu.Lock()
@@ -88,53 +103,141 @@ func (i *inventory) want() bool {
 	return i.wanted
 }
 
-// scanDisks returns the disks, and puts them into the node's reports. If there are none and nothing has loaded their
+// scan returns the disks, and puts them into the node's reports. If there are none and nothing has loaded their
 // drivers, it reports nothing: controllers would refuse every layout for the node.
-func (a *agent) scanDisks(ctx context.Context) (fleet.DiskInventory, error) {
-	found, err := a.disks.scanner.Scan(ctx)
-	_, noUdev := os.Stat(filepath.Join(a.faults.machine.root, "run/udev"))
-	if err == nil && (len(found.Disks) > 0 || a.needsDisks() || noUdev == nil) && a.inventory.set(found) {
-		a.timeline.notify()
-		if a.inventory.isTooLarge() {
-			a.log.Warn(fmt.Sprintf("%d disks are too many to report, so controllers lack them", len(found.Disks)))
+func (i *inventory) scan(ctx context.Context) (fleet.DiskInventory, error) {
+	found, err := i.scanner.Scan(ctx)
+	_, noUdev := os.Stat(filepath.Join(i.machine.root, "run/udev"))
+	if err == nil && (len(found.Disks) > 0 || needsDisks(i.manifest) || noUdev == nil) && i.set(found) {
+		i.timeline.notify()
+		if i.isTooLarge() {
+			i.log.Warn(fmt.Sprintf("%d disks are too many to report, so controllers lack them", len(found.Disks)))
 		}
 	}
 	return found, err
 }
 
-// rescanDisks scans the disks of a running node in the background, and closes the channel when it has. Unless it is
+// rescan scans the disks of a running node in the background, and closes the channel when it has. Unless it is
 // forced, it reads them only if sysfs shows a change: a read spins a disk up.
-func (a *agent) rescanDisks(ctx context.Context, forced bool) <-chan struct{} {
+func (i *inventory) rescan(ctx context.Context, forced bool) <-chan struct{} {
 	done := make(chan struct{})
-	a.goroutines.Go(func() {
+	i.goroutines.Go(func() {
 		defer close(done)
-		if !a.ownsMachine {
+		if !i.machine.owned {
 			return
 		}
-		i := &a.inventory
 		i.scanning.Lock()
 		defer i.scanning.Unlock()
-		stamp := a.disks.scanner.Stamp()
+		stamp := i.scanner.Stamp()
 		if stamp == i.stamp && !forced {
 			return
 		}
-		if _, err := a.scanDisks(ctx); err == nil {
+		if _, err := i.scan(ctx); err == nil {
 			i.stamp = stamp
 		} else if ctx.Err() == nil {
-			a.log.Warn("cannot find the disks", "err", err)
+			i.log.Warn("cannot find the disks", "err", err)
 		}
 	})
 	return done
 }
 
-// awaitInventory scans the disks after the boot, so that controllers have them when the node is ready.
-func (a *agent) awaitInventory(ctx context.Context) {
+// await scans the disks after the boot, so that controllers have them when the node is ready.
+func (i *inventory) await(ctx context.Context) {
 	patience := firstScanTimeout
-	if a.needsDisks() {
+	if needsDisks(i.manifest) {
 		patience = rescanTimeout
 	}
 	select {
-	case <-a.rescanDisks(ctx, true):
+	case <-i.rescan(ctx, true):
 	case <-time.After(patience):
 	}
+}
+
+const (
+	driverTimeout  = 6 * time.Minute  // that drivers have to find their disks; mpt3sas gives its firmware 5 minutes
+	probeTimeout   = 2 * time.Minute  // that a controller may go on starting after its driver is loaded
+	missingTimeout = 30 * time.Second // that a declared disk has to appear
+	diskRetry      = time.Second / 4  // between two looks at disks that may still come
+)
+
+// findDisks returns the inventory once no more disks are expected. It returns at once if the drivers have finished
+// and every declared disk is there.
+func (i *inventory) findDisks(ctx context.Context, loadDrivers func()) (found fleet.DiskInventory, err error) {
+	var loaded time.Time // when the drivers first returned
+	for stamp, wasProbing := "not scanned", false; ; {
+		if err := awaitDrivers(ctx, loadDrivers); err != nil {
+			return found, err
+		}
+		if loaded.IsZero() {
+			loaded = time.Now()
+		}
+		// A controller that has just started still scans its namespaces.
+		probing, waited := i.scanner.Probing(), time.Since(loaded)
+		if !probing && !wasProbing || waited > probeTimeout {
+			if now := i.scanner.Stamp(); now != stamp {
+				if found, err = i.scan(ctx); err != nil {
+					return found, err
+				}
+				if stamp = now; lacksDisks(*i.manifest, found) {
+					i.log.Info("disks: waiting for a declared disk that is missing")
+				}
+			}
+			if i.scanner.Stamp() == stamp && !lacksDisks(*i.manifest, found) || waited > missingTimeout {
+				return found, nil
+			}
+		}
+		if wasProbing = probing; retry.Sleep(ctx, diskRetry) != nil {
+			return found, context.Cause(ctx)
+		}
+	}
+}
+
+// awaitDrivers calls load, which cannot be interrupted while a driver waits for its hardware.
+func awaitDrivers(ctx context.Context, load func()) error {
+	done := make(chan struct{})
+	go func() {
+		load()
+		close(done)
+	}()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-time.After(driverTimeout):
+		return fmt.Errorf("a driver of disks has not finished within %s; see the kernel's log", driverTimeout)
+	}
+}
+
+// lacksDisks reports whether a selector of the manifest matches too few disks, a declared array has too few members,
+// or a disk of its wipe is absent.
+func lacksDisks(m fleet.Manifest, found fleet.DiskInventory) bool {
+	selectors, members := []string{m.Disks.Swap.Disks, m.Disks.Cache.Disks}, map[fleet.DiskContent]int{}
+	for _, d := range m.Disks.Disks {
+		selectors = append(selectors, d.Device)
+	}
+	for _, r := range m.Disks.RAID {
+		selectors = append(selectors, r.Disks)
+	}
+	for _, text := range selectors {
+		s, err := fleet.ParseDiskSelector(text) // "" is none
+		isOther := func(d fleet.FoundDisk) bool { return !s.Matches(d) }
+		if err == nil && len(slices.DeleteFunc(slices.Clone(found.Disks), isOther)) < max(s.Count, 1) {
+			return true
+		}
+	}
+	for _, d := range found.Disks {
+		members[d.Content]++
+		for _, p := range d.Partitions {
+			members[p.Content]++
+		}
+	}
+	for c, n := range members {
+		if n < c.Members && slices.ContainsFunc(m.Disks.RAID, func(r fleet.RAID) bool { return r.Name == c.Label }) {
+			return true
+		}
+	}
+	return m.Wipe != nil && m.Wipe.Failure == "" && slices.ContainsFunc(m.Wipe.Disks, func(w fleet.WipeDisk) bool {
+		return !slices.ContainsFunc(found.Disks, func(d fleet.FoundDisk) bool { return wipeorder.HasName(d, w.Serial) })
+	})
 }

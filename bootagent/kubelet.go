@@ -55,32 +55,43 @@ const (
 	workerPatience = 5 * time.Minute
 )
 
-// joinKubernetes retries until the node is Ready there, or ctx ends. The boot is over before that, so an outage of the
+// A kubernetesWorker joins the node to Kubernetes, if its manifest says so.
+type kubernetesWorker struct {
+	manifest    *fleet.Manifest
+	controllers *client.Client
+	machine     *machine
+	runner      step.Runner
+}
+
+// join retries until the node is Ready there, or ctx ends. The boot is over before that, so an outage of the
 // API server holds up no boot.
-func (a *agent) joinKubernetes(ctx context.Context) {
-	if a.manifest.Kubelet {
-		_ = a.runner().Run(ctx, step.Step{Name: "join Kubernetes", Do: a.setUpKubelet}) // fails only if ctx ends
+func (k *kubernetesWorker) join(ctx context.Context) {
+	if !k.manifest.Kubernetes {
+		return
+	}
+	if k.manifest.Kubelet {
+		_ = k.runner.Run(ctx, step.Step{Name: "join Kubernetes", Do: k.setUpKubelet}) // fails only if ctx ends
 	}
 	if retry.Sleep(ctx, workerPatience) == nil {
-		_ = a.runner().Run(ctx, step.Step{Name: "wait for Kubernetes", Do: a.checkWorker})
+		_ = k.runner.Run(ctx, step.Step{Name: "wait for Kubernetes", Do: k.checkWorker})
 	}
 }
 
-func (a *agent) setUpKubelet(ctx context.Context) (string, error) {
-	key, credentials, err := a.requestKubeletCredentials(ctx)
+func (k *kubernetesWorker) setUpKubelet(ctx context.Context) (string, error) {
+	key, credentials, err := k.requestCredentials(ctx)
 	if sent, ok := errors.AsType[*fleet.Error](err); ok { // the other controllers have most likely said the same
 		return "", sent
 	} else if err != nil {
 		return "", err
 	}
-	return credentials.Server, writeKubeletFiles(a.faults.machine.root, key, credentials)
+	return credentials.Server, writeKubeletFiles(k.machine.root, key, credentials)
 }
 
 // checkWorker fails if the Node is not Ready. It waits while that is not known, which controllers report themselves.
-func (a *agent) checkWorker(ctx context.Context) (string, error) {
+func (k *kubernetesWorker) checkWorker(ctx context.Context) (string, error) {
 	request := client.Request{Path: fleet.AgentWorkerPath, MaxAnswer: fleet.MaxAgentResponse}
 	var status fleet.WorkerStatus
-	for attempt := 0; a.client.Call(ctx, request, &status) != nil; attempt++ {
+	for attempt := 0; k.controllers.Call(ctx, request, &status) != nil; attempt++ {
 		if err := reportBackoff.Sleep(ctx, attempt); err != nil {
 			return "", err
 		}
@@ -91,13 +102,13 @@ func (a *agent) checkWorker(ctx context.Context) (string, error) {
 	return "the Node is Ready", nil
 }
 
-// requestKubeletCredentials makes a key, which it returns in PEM, and has a controller obtain a certificate for it.
-func (a *agent) requestKubeletCredentials(ctx context.Context) (_ []byte, c fleet.KubeletCredentials, _ error) {
+// requestCredentials makes a key, which it returns in PEM, and has a controller obtain a certificate for it.
+func (k *kubernetesWorker) requestCredentials(ctx context.Context) (_ []byte, c fleet.KubeletCredentials, _ error) {
 	key, keyPEM, err := identity.NewKey()
 	if err != nil {
 		return nil, c, err
 	}
-	subject := pkix.Name{CommonName: fleet.KubeletUserPrefix + a.manifest.Node, Organization: []string{fleet.KubeletGroup}}
+	subject := pkix.Name{CommonName: fleet.KubeletUserPrefix + k.manifest.Node, Organization: []string{fleet.KubeletGroup}}
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: subject}, key)
 	if err != nil {
 		return nil, c, err
@@ -112,7 +123,7 @@ func (a *agent) requestKubeletCredentials(ctx context.Context) (_ []byte, c flee
 	}
 	for attempt := 0; ; attempt++ {
 		limited, cancel := context.WithTimeout(ctx, joinTimeout)
-		err := a.client.Call(limited, request, &c)
+		err := k.controllers.Call(limited, request, &c)
 		cancel()
 		if !errors.Is(err, fleet.ErrBusy) || reportBackoff.Sleep(ctx, attempt) != nil { // a wait is no failure
 			return keyPEM, c, err

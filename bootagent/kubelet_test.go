@@ -29,7 +29,7 @@ func workerOf(t *testing.T, first error, answer http.HandlerFunc) *agent {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_ = json.NewEncoder(w).Encode(fleet.EncodeError(first))
 	}))
-	a.manifest.Node, a.faults.machine.root = "n1", t.TempDir()
+	a.manifest.Node, a.machine.root = "n1", t.TempDir()
 	return a
 }
 
@@ -41,9 +41,9 @@ func TestKubeletGetsANewKeyAtEachJoin(t *testing.T) {
 			_ = json.NewEncoder(w).Encode(fleet.KubeletCredentials{Certificate: csr.Subject.String() + "\n"})
 		}
 	})
-	link, keys := filepath.Join(a.faults.machine.root, kubeletKeyLink), map[string]bool{}
+	link, keys := filepath.Join(a.machine.root, kubeletKeyLink), map[string]bool{}
 	for range 2 { // a soft reboot keeps /run
-		if _, err := a.setUpKubelet(t.Context()); err != nil {
+		if _, err := a.kubernetes.setUpKubelet(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		text := sysfs.Text(link)
@@ -64,11 +64,11 @@ func TestWorkerFailsOnlyWhileItsNodeIsKnownToBeUnready(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(status.Load())
 	})
 	status.Store(fleet.WorkerStatus{Unready: "no network"})
-	if _, err := a.checkWorker(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "no network; ") {
+	if _, err := a.kubernetes.checkWorker(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "no network; ") {
 		t.Errorf("got %v, want the reason of Kubernetes", err)
 	}
 	status.Store(fleet.WorkerStatus{})
-	if _, err := a.checkWorker(t.Context()); err != nil {
+	if _, err := a.kubernetes.checkWorker(t.Context()); err != nil {
 		t.Errorf("with a Ready Node: got %v", err)
 	}
 }

@@ -2,6 +2,7 @@ package bootagent
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +21,10 @@ const (
 )
 
 // linkResets knows when a port was last reset. Its zero value knows of no reset, and it is safe for concurrent use.
-type linkResets struct{ last atomic.Pointer[time.Time] }
+type linkResets struct {
+	log  *slog.Logger
+	last atomic.Pointer[time.Time]
+}
 
 // record notes that a port was reset now.
 func (r *linkResets) record() {
@@ -45,9 +49,9 @@ func (r *linkResets) retry(ctx context.Context, do func() error) error {
 	}
 }
 
-// watchLinks records resets until ctx ends.
-func (a *agent) watchLinks(ctx context.Context) {
-	if err := bootnet.WatchResets(ctx, a.resets.record); err != nil {
-		a.log.Warn("health checks will not wait for ports that were just brought up", "err", err)
+// watch records resets until ctx ends.
+func (r *linkResets) watch(ctx context.Context) {
+	if err := bootnet.WatchResets(ctx, r.record); err != nil {
+		r.log.Warn("health checks will not wait for ports that were just brought up", "err", err)
 	}
 }

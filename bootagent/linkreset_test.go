@@ -57,14 +57,14 @@ func TestChecksAndUndrainAreRepeatedAfterAReset(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "tried")
 		return "test -e " + file + " || { touch " + file + "; exit 1; }"
 	}
-	a := newAgent(quietLog(), t.TempDir())
+	a := testAgent(quietLog(), t.TempDir())
 	a.resets.record()
 	checks := fleet.HealthChecks{Commands: map[string]string{"storage": failsOnce()}, Timeout: time.Minute}
-	if failure := a.runChecks(t.Context(), checks); failure != "" {
+	if failure := a.checker.runChecks(t.Context(), checks); failure != "" {
 		t.Error(failure)
 	}
 	a.manifest.Undrain = failsOnce()
-	if _, err := a.undrainStep().Do(t.Context()); err != nil {
+	if _, err := a.drain.undrainStep().Do(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -72,14 +72,14 @@ func TestChecksAndUndrainAreRepeatedAfterAReset(t *testing.T) {
 func TestReportsDoNotBackOffWhileAPortMayBeBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, dials := time.Now(), make(chan time.Duration, 1000)
-		a := newAgent(quietLog(), "")
-		a.dialer = func(netip.Addr) func(context.Context, string, string) (net.Conn, error) {
+		a := testAgent(quietLog(), "")
+		a.session.dialer = func(netip.Addr) func(context.Context, string, string) (net.Conn, error) {
 			return func(context.Context, string, string) (net.Conn, error) {
 				dials <- time.Since(began)
 				return nil, &net.OpError{Op: "dial", Err: errors.New("no route to host")}
 			}
 		}
-		a.client = a.newClient([]netip.AddrPort{netip.MustParseAddrPort("10.1.0.1:7600")}, "")
+		a.session.trust([]netip.AddrPort{netip.MustParseAddrPort("10.1.0.1:7600")}, "")
 		defer a.close()
 		a.resets.record()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)

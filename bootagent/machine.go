@@ -2,70 +2,28 @@ package bootagent
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
 	"os"
 	"path"
-	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
-// A machine reads what a running node has, for package faults. It touches no mounted filesystem but the root, /dev,
-// /proc, /run and /sys, so a file server that is down does not block it.
+// A machine is the system that the agent runs on. Its methods touch no mounted filesystem but the root, /dev, /proc,
+// /run and /sys, so a file server that is down does not block them. Any goroutine may call them.
 type machine struct {
 	root      string // "/", or a test's
 	systemctl func(ctx context.Context, args ...string) (string, error)
-
-	units        []string  // that have failed
-	unitsListed  time.Time // when
-	unitsChanged time.Time // unitsDir had this modification time then
-}
-
-// unitsDir has a link for each unit that is active. So systemctl has to run only after the directory has changed.
-const unitsDir = "run/systemd/units"
-
-// The longest times between two lists of failed units. "systemctl reset-failed" does not change unitsDir.
-const (
-	unitsInterval       = 15 * time.Minute
-	failedUnitsInterval = time.Minute
-)
-
-// compare returns the faults that the machine has now. A part that cannot be read is one.
-func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterface) (found []faults.Finding) {
-	if err := m.listFailedUnits(ctx); err != nil {
-		found = append(found, faults.Unread(fleet.FaultUnit, err))
-	}
-	want := faults.Declared{Mounts: m.declaredMounts(), Interfaces: interfaces}
-	has := faults.Machine{FailedUnits: m.units}
-	if len(want.Mounts) > 0 {
-		mountinfo, err := os.ReadFile(path.Join(m.root, "proc/self/mountinfo"))
-		if err != nil {
-			found, want.Mounts = append(found, faults.Unread(fleet.FaultMount, err)), nil
-		}
-		has.Mounted = mounttable.ParseMountInfo(string(mountinfo))
-		has.Swaps = mounttable.ParseSwaps(sysfs.Text(m.root, "proc/swaps"))
-		has.Resolve = func(name string) string { return resolveUnmounted(m.root, name, has.Mounted) }
-	}
-	if len(want.Interfaces) > 0 {
-		var err error
-		if has.Devices, err = readDevices(); err != nil {
-			found, want.Interfaces = append(found, faults.Unread(fleet.FaultInterface, err)), nil
-		}
-	}
-	return append(found, faults.Compare(want, has)...)
+	owned     bool // is false for a peer, which must not mount, set the clock or reboot
 }
 
 // declaredMounts returns the mounts of the node's own files, whether they are from an overlay or from the image.
@@ -77,8 +35,7 @@ func (m *machine) declaredMounts() []mounttable.Mount {
 	for _, pattern := range []string{
 		"local-fs.target.wants/*.mount", "remote-fs.target.wants/*.mount", "swap.target.wants/*.swap",
 	} {
-		files, _ := filepath.Glob(path.Join(m.root, "etc/systemd/system", pattern))
-		for _, file := range files {
+		for _, file := range sysfs.Glob(m.root, "etc/systemd/system", pattern) {
 			if mount, ok := mounttable.ParseUnit(sysfs.Text(file)); ok {
 				all = append(all, mount)
 			}
@@ -104,31 +61,7 @@ func (m *machine) hasSystemd() bool {
 	return err == nil
 }
 
-// listFailedUnits brings m.units up to date. After an error they stay as they were.
-func (m *machine) listFailedUnits(ctx context.Context) error {
-	if !m.hasSystemd() {
-		return nil
-	}
-	var changed time.Time
-	if info, err := os.Stat(path.Join(m.root, unitsDir)); err == nil {
-		changed = info.ModTime()
-	}
-	interval := unitsInterval
-	if len(m.units) > 0 {
-		interval = failedUnitsInterval
-	}
-	if changed.Equal(m.unitsChanged) && time.Since(m.unitsListed) < interval {
-		return nil
-	}
-	list, err := m.systemctl(ctx, listFailed()...)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // an image without systemctl has no units
-		return fmt.Errorf("systemctl list-units: %w", err)
-	}
-	m.units, m.unitsListed, m.unitsChanged = faults.ParseFailedUnits(list), time.Now(), changed
-	return nil
-}
-
-// isStopping reports whether systemd shuts the machine down. Unlike the other methods, any goroutine may call it.
+// isStopping reports whether systemd shuts the machine down.
 func (m *machine) isStopping(ctx context.Context) bool {
 	if strings.HasPrefix(sysfs.Text(m.root, "proc/1/comm"), "systemd-shut") {
 		return true

@@ -1,12 +1,16 @@
 package bootagent
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"os"
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/samara-hpc/samara/bootagent/stage1"
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // TestMain lets the test binary be PID 1, its agent and an image's init as well, in the namespaces that tests make.
@@ -24,4 +28,17 @@ func noError(t *testing.T, errs ...error) {
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func testAgent(log *slog.Logger, dir string) *agent { return newAgent(log, dir, stage1.NewRoot) }
+
+// applyResponse applies the response to an empty report.
+func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
+	a.apply(ctx, fleet.Report{}, r)
+}
+
+// reportOf returns what one feature adds to a report.
+func reportOf(addTo func(*fleet.Report)) (r fleet.Report) {
+	addTo(&r)
+	return r
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path"
 
@@ -28,56 +29,69 @@ const (
 // rwSize limits what a node writes, as a size of tmpfs(5).
 const rwSize = "50%"
 
-// mountRoot mounts the root in the mode of the manifest, or in RAM if the disk fails.
-func (a *agent) mountRoot(ctx context.Context) (string, error) {
+// A rootMount makes the node's root from its image, in one of the root modes.
+type rootMount struct {
+	log        *slog.Logger
+	manifest   *fleet.Manifest
+	newRoot    string
+	image      *image
+	disks      *disks
+	files      *nodeFiles
+	containers *containers.Storage
+	endSeeding func(reason string)
+
+	tidy func(context.Context) error // is what the root mode leaves to runTidy; may be nil
+}
+
+// mount mounts the root in the mode of the manifest, or in RAM if the disk fails.
+func (r *rootMount) mount(ctx context.Context) (string, error) {
 	done := func(mode fleet.RootMode, how string, err error) (string, error) {
 		if err == nil {
-			a.disks.setRoot(mode, "")
+			r.disks.setRoot(mode, "")
 		}
-		return fmt.Sprintf("%s version %d %s", a.manifest.Image, a.manifest.Version, how), err
+		return fmt.Sprintf("%s version %d %s", r.manifest.Image, r.manifest.Version, how), err
 	}
-	if a.image.slot != nil {
-		err := a.mountFromDisk(ctx)
+	if r.image.slot != nil {
+		err := r.mountFromDisk(ctx)
 		if err == nil || ctx.Err() != nil {
-			return done(fleet.RootDisk, "from the cache, under an overlay on "+a.image.disk.writable, err)
+			return done(fleet.RootDisk, "from the cache, under an overlay on "+r.image.disk.writable, err)
 		}
-		a.leaveDisk(err)
+		r.image.leaveDisk(err)
 	}
-	if !a.image.verified {
-		if _, err := a.fetchImage(ctx); err != nil {
+	if !r.image.verified {
+		if _, err := r.image.fetch(ctx); err != nil {
 			return "", fmt.Errorf("bring it into RAM: %w", err)
 		}
 	}
-	if a.manifest.Disks.Root == fleet.RootTmpfs {
-		return done(fleet.RootTmpfs, "unpacked into a tmpfs", a.unpackRoot(ctx))
+	if r.manifest.Disks.Root == fleet.RootTmpfs {
+		return done(fleet.RootTmpfs, "unpacked into a tmpfs", r.unpack(ctx))
 	}
-	if err := mountRoot(a.imageFile(), a.root); err != nil {
+	if err := mountRoot(r.image.fileName(), r.newRoot); err != nil {
 		return "", err
 	}
-	return done(fleet.RootOverlay, "under an overlay", a.openFiles(upperDir, ""))
+	return done(fleet.RootOverlay, "under an overlay", r.openFiles(upperDir, ""))
 }
 
 // openFiles opens the layers of the root for the node's files.
-func (a *agent) openFiles(upper, originals string) (err error) {
-	a.containers = containers.Storage{Log: a.log, Manifest: &a.manifest, Root: a.root, Writable: path.Dir(upper)}
-	a.files.root, err = reconcile.Open(reconcile.Config{
-		Root:      a.root,
+func (r *rootMount) openFiles(upper, originals string) (err error) {
+	r.files.root, err = reconcile.Open(reconcile.Config{
+		Root:      r.newRoot,
 		Image:     lowerDir,
 		Upper:     upper,
 		Originals: originals,
-		Mounts:    a.containers.ForeignMounts,
+		Mounts:    r.containers.ForeignMounts,
 	})
-	a.containers.Files = a.files.root
+	r.containers.Files, r.containers.Writable = r.files.root, path.Dir(upper)
 	return err
 }
 
-// tidyRoot frees what the root has needed only until it runs.
-func (a *agent) tidyRoot(ctx context.Context) {
-	if a.image.tidy == nil {
+// runTidy frees what the root has needed only until it runs.
+func (r *rootMount) runTidy(ctx context.Context) {
+	if r.tidy == nil {
 		return
 	}
-	if err := a.image.tidy(ctx); err != nil && ctx.Err() == nil {
-		a.log.Warn("cannot free what the root does not need", "err", err)
+	if err := r.tidy(ctx); err != nil && ctx.Err() == nil {
+		r.log.Warn("cannot free what the root does not need", "err", err)
 	}
 }
 

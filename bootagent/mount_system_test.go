@@ -81,15 +81,15 @@ func newPartitionIn(t *testing.T, dir string, size int64) string {
 // enrolledFor returns an agent that is to boot an image. Its controller has nothing to send.
 func enrolledFor(t *testing.T, mode fleet.RootMode, image []byte) *agent {
 	t.Helper()
-	a := newAgent(quietLog(), workDir)
-	a.root, a.client = "/run/root-"+rand.Text(), a.newClient(nil, "")
+	a := newAgent(quietLog(), workDir, "/run/root-"+rand.Text())
+	a.session.trust(nil, "")
 	controller := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(controller.Close)
 	at := netip.MustParseAddrPort(controller.Listener.Addr().String())
 	a.manifest.Controllers = []fleet.Controller{{Address: at.Addr(), Ports: fleet.Ports{Control: at.Port()}}}
 	a.iface.Lease.Prefix = netip.MustParsePrefix("127.0.0.1/8")
 	a.manifest.Root = fleet.Blob{Digest: sha256.Sum256(image), Size: int64(len(image))}
-	a.allowlist.Store(new(fleet.NewAllowlist([]netip.Addr{at.Addr()})))
+	a.admission.allowlist.Store(new(fleet.NewAllowlist([]netip.Addr{at.Addr()})))
 	a.manifest.Disks.Root = mode
 	var err error
 	a.manifest.Torrent, err = seeder.MakeInfo(bytes.NewReader(image), int64(len(image)))
@@ -122,8 +122,9 @@ func onDisk(t *testing.T, image []byte, writable string) *agent {
 func inRAM(t *testing.T, mode fleet.RootMode, image []byte) *agent {
 	t.Helper()
 	a := enrolledFor(t, mode, image)
-	a.dir, a.image.resume = t.TempDir(), true
-	noError(t, a.createImageFile())
+	a.dir = t.TempDir()
+	a.image.dir, a.image.resume = a.dir, true
+	noError(t, a.image.createFile())
 	_, err := a.image.file.Write(image)
 	noError(t, err)
 	return a
@@ -132,7 +133,7 @@ func inRAM(t *testing.T, mode fleet.RootMode, image []byte) *agent {
 // fetchAndMount runs the steps up to a mounted root, and returns the status of the disks.
 func fetchAndMount(t *testing.T, a *agent) fleet.DiskStatus {
 	t.Helper()
-	for _, step := range []func(context.Context) (string, error){a.fetchImage, a.mountRoot} {
+	for _, step := range []func(context.Context) (string, error){a.image.fetch, a.root.mount} {
 		_, err := step(t.Context())
 		noError(t, err)
 	}
@@ -151,8 +152,8 @@ func TestRootModeDiskRunsFromTheCacheThroughASoftReboot(t *testing.T) {
 			if got := a.report().Swarm; !got.Complete || got.Processed != int64(len(image)) {
 				t.Errorf("the node reports %+v", got)
 			}
-			a.tidyRoot(t.Context())
-			got := shell(t, a.root, "echo old >written; cat version; findmnt -no FSTYPE "+rwDir+
+			a.root.runTidy(t.Context())
+			got := shell(t, a.newRoot, "echo old >written; cat version; findmnt -no FSTYPE "+rwDir+
 				"; losetup -nO DIO --raw $(findmnt -no SOURCE "+lowerDir+")")
 			if want := "1" + format + "\n1\n"; got != want {
 				t.Errorf("got the version, the filesystem and direct I/O %q, want %q", got, want)
@@ -161,14 +162,14 @@ func TestRootModeDiskRunsFromTheCacheThroughASoftReboot(t *testing.T) {
 			next := squash(t, tree(t, map[string]string{"version": "2"})) // which cannot format
 			putInCache(t, a.image.cache, next)
 			s := enrolledFor(t, fleet.RootDisk, next)
-			s.image.disk, a.successor = a.rootDiskForSuccessor(), s
+			s.image.disk, a.successor = a.image.rootDiskForSuccessor(), s
 			if got := fetchAndMount(t, s); got.Root != fleet.RootDisk {
 				t.Fatalf("after the soft reboot: %+v", got)
 			}
-			if got := shell(t, a.root, "cat version written "+s.root+"/*"); got != "1old\n2" {
+			if got := shell(t, a.newRoot, "cat version written "+s.newRoot+"/*"); got != "1old\n2" {
 				t.Errorf("the two roots hold %q", got)
 			}
-			s.tidyRoot(t.Context())
+			s.root.runTidy(t.Context())
 			if got := shell(t, rwDir, "ls -d boot-* | wc -l; find . -name written"); got != "1\n" {
 				t.Errorf("of the writable layers this is left: %q", got)
 			}
@@ -192,7 +193,7 @@ func TestRootModeDiskFallsBackToRAM(t *testing.T) {
 			if got := fetchAndMount(t, a); got.Root != fleet.RootOverlay || !strings.Contains(got.Fallback, tc.want) {
 				t.Errorf("got %+v, want the reason %q", got, tc.want)
 			}
-			got := shell(t, a.root, "cat version; findmnt -no FSTYPE "+rwDir)
+			got := shell(t, a.newRoot, "cat version; findmnt -no FSTYPE "+rwDir)
 			if got != "1tmpfs\n" || a.image.cache != nil || !a.report().Swarm.Complete {
 				t.Errorf("the root has %q, and the node reports %+v", got, a.report().Swarm)
 			}
@@ -212,7 +213,7 @@ func TestImageGoesToRAMIfTheCacheFails(t *testing.T) {
 			ownRun(t)
 			image := squash(t, tree(t, map[string]string{"large": strings.Repeat("samara ", 1<<20)}))
 			seed := inRAM(t, fleet.RootOverlay, image)
-			_, err := seed.fetchImage(t.Context())
+			_, err := seed.image.fetch(t.Context())
 			noError(t, err, os.Mkdir("/run/disk", 0o700), unix.Mount("tmpfs", "/run/disk", "tmpfs", 0, "size=1m"))
 			a := enrolledFor(t, fleet.RootDisk, image)
 			a.disks.cache = newPartitionIn(t, "/run/disk", tc.size)
@@ -243,7 +244,7 @@ func TestCachedImageDoesNotStayInRAM(t *testing.T) {
 	putInCache(t, c, image)
 	a := enrolledFor(t, fleet.RootDisk, image)
 	a.image.disk.cache = c
-	_, err = a.fetchImage(t.Context())
+	_, err = a.image.fetch(t.Context())
 	noError(t, err)
 	f, err := os.Open(device)
 	noError(t, err)
@@ -275,24 +276,24 @@ func TestRootModeTmpfsHasAllOfTheImageAndDropsIt(t *testing.T) {
 	}
 	const list = `find . -exec stat -c '%N %A %u:%g %Y %t:%T' {} + | sort
 		stat -c %h usr/su; cat etc/motd; tail -c4 hole`
-	if got, want := shell(t, a.root, list), shell(t, files, list); got != want {
+	if got, want := shell(t, a.newRoot, list), shell(t, files, list); got != want {
 		t.Errorf("the root has\n%s\nwant\n%s", got, want)
 	}
 	for name, want := range xattrs {
 		got := make([]byte, len(want))
-		if _, err := unix.Getxattr(a.root+"/usr/ping", name, got); err != nil || string(got) != want {
+		if _, err := unix.Getxattr(a.newRoot+"/usr/ping", name, got); err != nil || string(got) != want {
 			t.Errorf("the attribute %s is %q, %v", name, got, err)
 		}
 	}
-	if got := shell(t, a.root, "findmnt -no FSTYPE .; du -sm ."); got != "tmpfs\n1\t.\n" {
+	if got := shell(t, a.newRoot, "findmnt -no FSTYPE .; du -sm ."); got != "tmpfs\n1\t.\n" {
 		t.Errorf("got the filesystem and its MiB %q", got)
 	}
 
-	noError(t, a.freeImage(t.Context()))
+	noError(t, a.root.freeImage(t.Context()))
 	if got := a.report().Swarm; !got.Complete || !got.Ended || !strings.Contains(got.Paused, "tmpfs") {
 		t.Errorf("the node reports %+v", got)
 	}
-	if _, err := os.Stat(a.imageFile()); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(a.image.fileName()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the squashfs is still there: %v", err)
 	}
 	if got := shell(t, "/", "losetup -a"); strings.Contains(got, a.dir) {
@@ -302,5 +303,5 @@ func TestRootModeTmpfsHasAllOfTheImageAndDropsIt(t *testing.T) {
 		_, err := a.files.root.Update(fleet.NodeFiles{Files: runtime})
 		noError(t, err)
 	}
-	wantFile(t, a.root+"/usr/ping", "ping", 0o644)
+	wantFile(t, a.newRoot+"/usr/ping", "ping", 0o644)
 }

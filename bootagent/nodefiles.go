@@ -25,7 +25,7 @@ const nodeFilesTimeout = filesTimeout + volumesTimeout + time.Minute
 // writeNodeFiles fetches the node's files, writes them, and mounts the disks over them. That is one step, so that a
 // retry gets the files of a configuration that was corrected meanwhile.
 func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
-	files, err := a.fetchFiles(ctx)
+	files, err := a.files.fetch(ctx)
 	if err != nil {
 		return "", fmt.Errorf("fetch the node's files: %w", err)
 	}
@@ -33,16 +33,16 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("unmount the storage of containers: %w", err)
 	}
 	// No file may land on a disk, where it would outlast its overlay.
-	if err := disksetup.Unmount(a.disks.volumes, a.root); err != nil {
+	if err := disksetup.Unmount(a.disks.volumes, a.newRoot); err != nil {
 		return "", err
 	}
-	err = a.files.boot(a.manifest, a.iface.Lease, files, takeoverFiles(a.root, a.iface, files)...)
-	if a.mountDisks(ctx); err != nil {
+	err = a.files.boot(a.manifest, a.iface.Lease, files, takeoverFiles(a.newRoot, a.iface, files)...)
+	if a.disks.mount(ctx); err != nil {
 		return "", fmt.Errorf("write the node's files into the image: %w", err)
 	}
 	a.faults.interfaces = files.Interfaces
-	a.publishFiles()
-	if a.ownsMachine {
+	a.files.publish()
+	if a.machine.owned {
 		if err := a.startSELinux(ctx); err != nil {
 			return "", fmt.Errorf("start SELinux: %w", err)
 		}

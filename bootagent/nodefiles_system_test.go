@@ -28,7 +28,7 @@ func agentOn(t *testing.T, root string) *agent {
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	a := newAgent(quietLog(), t.TempDir())
+	a := testAgent(quietLog(), t.TempDir())
 	a.manifest = testManifest()
 	if a.files.root, err = reconcile.Open(reconcile.Config{Root: root, Image: image, Upper: root}); err != nil {
 		t.Fatal(err)

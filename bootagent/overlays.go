@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/containers"
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -16,8 +18,16 @@ import (
 )
 
 // nodeFiles are the files that overlays put into this node's root. The steps of the boot use them until the root is
-// switched, and keepFiles afterwards. Other goroutines use orders, report and acceptManaged only.
+// switched, and keepFiles afterwards. Other goroutines use apply, addTo and acceptManaged only.
 type nodeFiles struct {
+	log         *slog.Logger
+	timeline    *timeline
+	manifest    *fleet.Manifest
+	controllers *client.Client
+	containers  *containers.Storage
+	faults      *faultWatch
+	rescanDisks func(ctx context.Context, forced bool) <-chan struct{}
+
 	root   *reconcile.Root
 	keys   rootKeys
 	orders chan fleet.ReportResponse // has the last response to a report until keepFiles takes it
@@ -34,16 +44,15 @@ type nodeFiles struct {
 	published fleet.OverlayStatus
 }
 
-// report returns which files the node has.
-func (n *nodeFiles) report() fleet.OverlayStatus {
+// addTo reports which files the node has.
+func (n *nodeFiles) addTo(r *fleet.Report) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.published
+	r.Files = n.published
 }
 
-// publishFiles puts the status of the files into reports, and triggers one if it has changed.
-func (a *agent) publishFiles() {
-	n := &a.files
+// publish puts the status of the files into reports, and triggers one if it has changed.
+func (n *nodeFiles) publish() {
 	n.status.Failure = ""
 	if err := cmp.Or(n.updateErr, n.commandErr); err != nil {
 		n.status.Failure = clip(err.Error())
@@ -52,20 +61,20 @@ func (a *agent) publishFiles() {
 	defer n.mu.Unlock()
 	if n.published != n.status {
 		n.published = n.status
-		a.timeline.notify()
+		n.timeline.notify()
 	}
 }
 
 // filesTimeout bounds a request for files: a controller may render them first.
 const filesTimeout = time.Minute
 
-// fetchFiles asks for the files of the overlays.
-func (a *agent) fetchFiles(ctx context.Context) (files fleet.NodeFiles, err error) {
+// fetch asks for the files of the overlays.
+func (n *nodeFiles) fetch(ctx context.Context) (files fleet.NodeFiles, err error) {
 	late := fmt.Errorf("the node waited %s for its files (%w), and asks again", filesTimeout, context.DeadlineExceeded)
 	ctx, cancel := context.WithTimeoutCause(ctx, filesTimeout, late)
 	defer cancel()
-	image := fleet.ImageRef{Name: a.manifest.Image, Version: a.manifest.Version}
-	err = a.client.Call(ctx, client.Request{
+	image := fleet.ImageRef{Name: n.manifest.Image, Version: n.manifest.Version}
+	err = n.controllers.Call(ctx, client.Request{
 		Method:     http.MethodPost,
 		Path:       fleet.AgentFilesPath,
 		Body:       fleet.FilesRequest{Image: image, Restores: true},
@@ -76,32 +85,30 @@ func (a *agent) fetchFiles(ctx context.Context) (files fleet.NodeFiles, err erro
 	return files, err
 }
 
-// refreshFiles brings the files of runtime overlays up to date on the running node. If it cannot fetch them, or no
+// refresh brings the files of runtime overlays up to date on the running node. If it cannot fetch them, or no
 // controller knows which ones are wanted, the node keeps those that it has.
-func (a *agent) refreshFiles(ctx context.Context, wanted string) {
-	n := &a.files
+func (n *nodeFiles) refresh(ctx context.Context, wanted string) {
 	// After a failure the root may have a part of other files, so going back to the present id is work, too.
 	if wanted == "" || wanted == n.status.Runtime.ID && n.updateErr == nil {
 		return
 	}
-	a.updateFiles(ctx)
+	n.update(ctx)
 }
 
-// updateFiles fetches and applies the newest files.
-func (a *agent) updateFiles(ctx context.Context) {
-	files, err := a.fetchFiles(ctx)
+// update fetches and applies the newest files.
+func (n *nodeFiles) update(ctx context.Context) {
+	files, err := n.fetch(ctx)
 	if err == nil {
-		err = a.replaceFiles(ctx, files)
+		err = n.replace(ctx, files)
 	}
-	if a.files.updateErr = err; err != nil {
-		a.log.Warn("cannot refresh the files of overlays, retrying with the next report", "err", err)
+	if n.updateErr = err; err != nil {
+		n.log.Warn("cannot refresh the files of overlays, retrying with the next report", "err", err)
 	}
 }
 
-// replaceFiles applies the difference to the present runtime files to the running root, and then runs the commands of
+// replace applies the difference to the present runtime files to the running root, and then runs the commands of
 // the overlays whose files have changed. The files of system overlays stay until the next boot.
-func (a *agent) replaceFiles(ctx context.Context, files fleet.NodeFiles) error {
-	n := &a.files
+func (n *nodeFiles) replace(ctx context.Context, files fleet.NodeFiles) error {
 	updated, err := n.root.Update(n.keys.addTo(files))
 	if n.changed = append(n.changed, updated.Overlays...); err != nil {
 		return err
@@ -113,13 +120,13 @@ func (a *agent) replaceFiles(ctx context.Context, files fleet.NodeFiles) error {
 	if files.SystemID == n.status.System.ID {
 		n.systemCommands = files.SystemOnChange
 	}
-	a.log.Info("refreshed the files of overlays", "revision", files.Revision)
+	n.log.Info("refreshed the files of overlays", "revision", files.Revision)
 	n.failedCommands, n.commandErr = nil, nil
-	a.containers.YieldToSiteMounts("/")
-	a.runOnChange(ctx)
-	a.compareAgain(ctx, settleTime) // the report that names the new files has their faults, for the gate of a rollout
+	n.containers.YieldToSiteMounts("/")
+	n.runOnChange(ctx)
+	n.faults.compareAgain(ctx, settleTime) // A rollout's gate needs the new files and their faults in one report.
 	if n.status.Drift != "" {
-		a.checkDrift() // a file that had drifted may be new, or gone
+		n.checkDrift() // a file that had drifted may be new, or gone
 	}
 	return nil
 }
@@ -128,8 +135,7 @@ func (a *agent) replaceFiles(ctx context.Context, files fleet.NodeFiles) error {
 const onChangeTimeout = 2 * time.Minute
 
 // runOnChange runs the commands that are due, each once.
-func (a *agent) runOnChange(ctx context.Context) {
-	n := &a.files
+func (n *nodeFiles) runOnChange(ctx context.Context) {
 	slices.Sort(n.changed)
 	for _, name := range slices.Compact(n.changed) {
 		n.failedCommands = slices.DeleteFunc(n.failedCommands, func(failed string) bool { return failed == name })
@@ -140,7 +146,7 @@ func (a *agent) runOnChange(ctx context.Context) {
 		if err := host.RunCommand(ctx, command, onChangeTimeout); err != nil {
 			n.commandErr = fmt.Errorf("overlay %s: after its files have changed: %w", name, err)
 			n.failedCommands = append(n.failedCommands, name)
-			a.log.Warn("the on_change command of an overlay failed", "err", n.commandErr)
+			n.log.Warn("the on_change command of an overlay failed", "err", n.commandErr)
 		}
 	}
 	if n.changed = nil; len(n.failedCommands) == 0 {

@@ -86,7 +86,7 @@ func TestRefreshAppliesTheDifference(t *testing.T) {
 	a := agentOn(t, dir)
 	noError(t, bootFiles(a, before), os.WriteFile(filepath.Join(dir, "sub", "other"), []byte("a"), 0o644))
 	for range 2 {
-		noError(t, a.replaceFiles(context.Background(), after))
+		noError(t, a.files.replace(context.Background(), after))
 	}
 	for name, want := range map[string]string{"system": "a", "same": "a", "changed": "bb", "new": "a", "moved": "a", "sub/other": "a", "runs": "run\n"} {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); string(got) != want || err != nil {
@@ -114,11 +114,11 @@ func TestARetryOfTheBootFetchesTheFilesAgain(t *testing.T) {
 	})
 	root := t.TempDir()
 	a := agentOn(t, root)
-	a.client = l.agent(c).client
+	a.files.controllers = l.agent(c).session.client
 	steps := a.mountSteps()
-	noError(t, a.runner().Run(t.Context(), steps[len(steps)-1]))
+	noError(t, a.runner.Run(t.Context(), steps[len(steps)-1]))
 	wantFile(t, root+"/good", "x", 0o644)
-	if got := a.files.report(); got.System.ID != "good" || !got.Compared {
+	if got := a.report().Files; got.System.ID != "good" || !got.Compared {
 		t.Errorf("status: %+v", got)
 	}
 }
@@ -139,9 +139,9 @@ func TestClusterKeysAreNoDriftAndOutlastAnOverlay(t *testing.T) {
 		{keys("only this one\n"), "only this one\n", 0o644},
 		{fleet.NodeFiles{}, "image\n" + wantKeys, 0o600},
 	} {
-		noError(t, a.replaceFiles(t.Context(), step.files))
+		noError(t, a.files.replace(t.Context(), step.files))
 		wantFile(t, root+"/root/.ssh/authorized_keys", step.want, step.mode)
-		if found := a.checkDrift(); len(found) > 0 {
+		if found := a.files.checkDrift(); len(found) > 0 {
 			t.Errorf("with %q: got the drift %+v", step.want, found)
 		}
 	}
@@ -157,11 +157,11 @@ func TestRepairRunsCommandsAndRetriesThoseThatFailed(t *testing.T) {
 		failure  bool
 		runs     string
 	}{{1, true, "a"}, {0, false, "aa"}, {0, false, "aa"}} {
-		r := a.inspect(t.Context(), fleet.Inspection{Repair: true})
-		a.publishFiles()
+		r := a.files.inspect(t.Context(), fleet.Inspection{Repair: true})
+		a.files.publish()
 		runs, err := os.ReadFile(root + "/runs")
 		noError(t, err, os.WriteFile(root+"/cured", nil, 0o644))
-		status := a.files.report()
+		status := a.report().Files
 		if len(r.Differences) != want.repaired || (status.Failure != "") != want.failure || string(runs) != want.runs {
 			t.Errorf("refresh %d: got %+v, %+v and the runs %q; want %+v", i, r, status, runs, want)
 		}
@@ -175,13 +175,13 @@ func TestRepairBacksOffIfItDoesNotLast(t *testing.T) {
 	a.files.commands = map[string]string{"o": "cd " + root + "; cat key >>runs; chmod 0600 key"}
 	a.timeline.reach(fleet.PhaseBooted, "")
 	w := driftWatch{}
-	a.watchDrift(t.Context(), &w)
+	a.files.watchDrift(t.Context(), &w)
 	if _, err := os.Stat(root + "/key"); err == nil || a.files.status.Drift != "/key" {
 		t.Errorf("by default: got %v and the drift %q, want a report and no repair", err, a.files.status.Drift)
 	}
 	w.mode = fleet.DriftRepair
 	for range 3 {
-		a.watchDrift(t.Context(), &w)
+		a.files.watchDrift(t.Context(), &w)
 	}
 	if runs, err := os.ReadFile(root + "/runs"); string(runs) != "a" || a.files.status.Drift != "/key" {
 		t.Errorf("got the runs %q, %v and the drift %q; want one run, and drift", runs, err, a.files.status.Drift)

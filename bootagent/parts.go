@@ -2,6 +2,7 @@ package bootagent
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 	"sync"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/jsonhash"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/node/parts"
 )
 
@@ -21,8 +23,18 @@ const (
 	partsInterval = time.Hour
 )
 
+// partsBackoff is the delay before the same parts are sent again.
+var partsBackoff = retry.Backoff{Base: 2 * time.Second, Max: 10 * time.Minute}
+
 // machineParts is the parts that the agent found last. Its methods may be called from any goroutine.
 type machineParts struct {
+	log         *slog.Logger
+	timeline    *timeline
+	controllers *client.Client
+	goroutines  *sync.WaitGroup
+	machine     *machine
+	health      *health
+
 	mu      sync.Mutex
 	found   fleet.Parts // never modified
 	reading bool
@@ -57,48 +69,47 @@ func (p *machineParts) toSend(wanted bool) (fleet.Parts, bool) {
 	return p.found, true
 }
 
-// readParts reads the parts in the background, and closes the channel when it has. The agent's end does not wait for
+// startReading reads the parts in the background, and closes the channel when it has. The agent's end does not wait for
 // that, because a read of sysfs cannot be interrupted.
-func (a *agent) readParts(stamp string) <-chan struct{} {
-	p, done := &a.parts, make(chan struct{})
+func (p *machineParts) startReading(stamp string) <-chan struct{} {
+	done := make(chan struct{})
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.reading, p.read, p.stamp = true, time.Now(), stamp
 	go func() {
 		defer close(done)
-		a.setParts(parts.Read(a.faults.machine.root))
+		p.set(parts.Read(p.machine.root))
 	}()
 	return done
 }
 
-// awaitParts reads the parts after the boot, so that controllers can have them when the node is ready.
-func (a *agent) awaitParts(ctx context.Context) {
+// await reads the parts after the boot, so that controllers can have them when the node is ready.
+func (p *machineParts) await(ctx context.Context) {
 	select {
-	case <-a.readParts(deviceStamp(a.faults.machine.root)):
+	case <-p.startReading(deviceStamp(p.machine.root)):
 	case <-ctx.Done():
 	case <-time.After(partsTimeout):
-		a.log.Warn("a device or the BMC is slow to answer, so the machine's parts will be reported later")
+		p.log.Warn("a device or the BMC is slow to answer, so the machine's parts will be reported later")
 	}
 }
 
-// setParts records the result of a reading, and identifies it in the node's reports.
-func (a *agent) setParts(list []fleet.Part) {
+// set records the result of a reading, and identifies it in the node's reports.
+func (p *machineParts) set(list []fleet.Part) {
 	found := fleet.Parts{Parts: append([]fleet.Part{}, list...)}
 	found.ID = jsonhash.Of(found.Parts, 8)
-	p := &a.parts
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.reading = false
 	if found.ID != p.found.ID {
 		p.found, p.sent = found, 0
-		a.updateHealth(func(s *fleet.HealthReport) { s.Parts = found.ID })
+		p.health.update(func(s *fleet.HealthReport) { s.Parts = found.ID })
 	}
 }
 
-// offerParts sends the parts to the controller that has just answered a report, if that wants them. Reports go on
+// offer sends the parts to the controller that has just answered a report, if that wants them. Reports go on
 // meanwhile, and one follows at once, since its response can have a verdict on the parts.
-func (a *agent) offerParts(ctx context.Context, wanted bool) {
-	found, send := a.parts.toSend(wanted)
+func (p *machineParts) offer(ctx context.Context, wanted bool) {
+	found, send := p.toSend(wanted)
 	if !send {
 		return
 	}
@@ -106,18 +117,18 @@ func (a *agent) offerParts(ctx context.Context, wanted bool) {
 		Method:     http.MethodPost,
 		Path:       fleet.AgentPartsPath,
 		Body:       found,
-		To:         a.client.Addresses()[0],
+		To:         p.controllers.Addresses()[0],
 		Idempotent: true,
 		AskAll:     true, // a controller that refuses must not become the first one to ask
 		MaxAnswer:  fleet.MaxAgentResponse,
 	}
-	a.goroutines.Go(func() {
+	p.goroutines.Go(func() {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		if err := a.client.Call(limited, request, &struct{}{}); err == nil {
-			a.timeline.notifyNow()
+		if err := p.controllers.Call(limited, request, &struct{}{}); err == nil {
+			p.timeline.notifyNow()
 		} else if ctx.Err() == nil {
-			a.log.Warn("cannot send the machine's parts, retrying when a controller asks again", "err", err)
+			p.log.Warn("cannot send the machine's parts, retrying when a controller asks again", "err", err)
 		}
 	})
 }

@@ -48,7 +48,7 @@ func TestPartsAreReadBeforeReadyAndAgainLater(t *testing.T) {
 		want("just after the last reading", maxReportInterval, "1.20")
 		want("after a uevent", partsGap, "1.30")
 		n.write(bmcVersionFile, "1.40")
-		n.updateHealth(func(s *fleet.HealthReport) { s.Flash.Running = true })
+		n.health.update(func(s *fleet.HealthReport) { s.Flash.Running = true })
 		want("during an update of firmware", 2*partsInterval, "1.30")
 	})
 }
@@ -72,7 +72,7 @@ func TestPartsGoToTheControllerThatAsks(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(fleet.ReportResponse{WantParts: !has.Load(), Interval: time.Hour})
 	})
 	a := reporting(l.agent(l.serve(clustertest.Answer(fleet.ReportResponse{Stale: true})), asks))
-	a.setParts(nil)
+	a.parts.set(nil)
 	var ctx context.Context
 	ctx, a.stop = context.WithCancel(t.Context())
 	defer a.close()
@@ -93,7 +93,7 @@ func TestAControllerThatRefusesPartsStillGetsReports(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(fleet.ReportResponse{WantParts: true})
 	})))
-	a.setParts(nil)
+	a.parts.set(nil)
 	for range 2 {
 		_, err := a.sendReport(t.Context())
 		noError(t, err)
@@ -106,8 +106,8 @@ func TestAControllerThatRefusesPartsStillGetsReports(t *testing.T) {
 
 func TestTheSamePartsAreSentEverMoreSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, sent := newAgent(quietLog(), t.TempDir()), 0
-		a.setParts(nil)
+		a, sent := testAgent(quietLog(), t.TempDir()), 0
+		a.parts.set(nil)
 		for range 3600 {
 			if _, send := a.parts.toSend(true); send {
 				sent++
@@ -118,7 +118,7 @@ func TestTheSamePartsAreSentEverMoreSeldom(t *testing.T) {
 			t.Errorf("a controller that asks each second got the parts %d times in an hour", sent)
 		}
 		a.parts.toSend(true)
-		a.setParts([]fleet.Part{{Kind: fleet.PartBIOS}})
+		a.parts.set([]fleet.Part{{Kind: fleet.PartBIOS}})
 		if _, send := a.parts.toSend(true); !send {
 			t.Error("new parts wait for the backoff of the old ones")
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
+	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -37,20 +38,20 @@ type PeerConfig struct {
 // reports until ctx ends, when it returns nil. It changes nothing but Dir and, with LowPriority, its own process. It requires root and
 // a clock that is right.
 func RunPeer(ctx context.Context, log *slog.Logger, c PeerConfig) error {
-	return newAgent(log, c.Dir).runPeer(ctx, c)
+	return newAgent(log, c.Dir, stage1.NewRoot).runPeer(ctx, c)
 }
 
 // EnrollPeer enrolls as RunPeer does, and returns the node's manifest, and a client with the node's certificate, which the caller closes.
 func EnrollPeer(ctx context.Context, log *slog.Logger, c PeerConfig) (fleet.Manifest, *client.Client, error) {
-	a := newAgent(log, c.Dir)
+	a := newAgent(log, c.Dir, stage1.NewRoot)
 	if err := a.actAs(c); err != nil {
 		return fleet.Manifest{}, nil, err
 	}
-	if err := a.runner().Run(ctx, a.leaseStep(), a.enrollStep()); err != nil {
-		a.client.Close()
+	if err := a.runner.Run(ctx, a.leaseStep(), a.enrollStep()); err != nil {
+		a.session.client.Close()
 		return fleet.Manifest{}, nil, err
 	}
-	return a.manifest, a.client, nil
+	return a.manifest, a.session.client, nil
 }
 
 // actAs takes the identity of a peer.
@@ -59,10 +60,10 @@ func (a *agent) actAs(c PeerConfig) (err error) {
 		return fmt.Errorf("run a peer: %w", err)
 	}
 	a.cmdline.HTTP = netip.AddrPort{}
-	a.iface.Name, a.ownsProcess = c.Interface, c.LowPriority
-	a.client = a.newClient(a.cmdline.Controllers, a.cmdline.Pin)
+	a.iface.Name, a.image.ownsProcess = c.Interface, c.LowPriority
+	a.session.trust(a.cmdline.Controllers, a.cmdline.Pin)
 	if c.Machine != "" {
-		a.faults.machine.root, a.healthyFile = c.Machine, filepath.Join(c.Dir, "healthy")
+		a.machine.root, a.checker.healthyFile = c.Machine, filepath.Join(c.Dir, "healthy")
 	}
 	return nil
 }
@@ -81,7 +82,7 @@ func (a *agent) runPeer(ctx context.Context, c PeerConfig) error {
 		a.goroutines.Go(func() { a.watchProgress(ctx, c.OnProgress) })
 	}
 	a.timeline.reach(fleet.PhaseAgent, "")
-	runner := a.runner()
+	runner := a.runner
 	runner.OnDone = func(phase fleet.Phase, detail string) {
 		a.timeline.stepDone(phase, detail)
 		if phase == fleet.PhaseManifest && c.OnEnrolled != nil {
@@ -95,12 +96,12 @@ func (a *agent) runPeer(ctx context.Context, c PeerConfig) error {
 		return err
 	}
 	if c.Machine == "" {
-		a.setParts(nil) // the machine is not a peer's own
+		a.parts.set(nil) // the machine is not a peer's own
 	} else {
 		a.timeline.reach(fleet.PhaseBooted, "")
 		a.goroutines.Go(func() {
 			if runner.Run(ctx, a.readySteps()[1:]...) == nil { // it has no init to wait for
-				a.keepHealth(ctx)
+				a.startFeatures(ctx, afterReady)
 			}
 		})
 	}

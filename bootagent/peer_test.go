@@ -104,7 +104,7 @@ func (l *lab) commandLine(controller netip.AddrPort) string {
 
 // peerAt returns the agent of a peer that has a loopback address without DHCP.
 func peerAt(address, dir string) *agent {
-	a := newAgent(quietLog(), dir)
+	a := testAgent(quietLog(), dir)
 	a.network = func(context.Context) (string, error) {
 		a.iface.Lease.Prefix = netip.PrefixFrom(netip.MustParseAddr(address), 8)
 		return address, nil
@@ -242,15 +242,15 @@ func TestACompleteDownloadIsReportedWithoutDelay(t *testing.T) {
 	a := peerAt("127.0.0.64", t.TempDir())
 	b, at := newFakeController(t, content)
 	noError(t, a.actAs(PeerConfig{CommandLine: b.l.commandLine(at)}))
-	defer a.client.Close()
+	defer a.session.client.Close()
 	a.manifest = b.manifest
 	swarm, err := seeder.Open(seeder.Config{Listen: netip.MustParseAddrPort("127.0.0.64:0")})
 	noError(t, err)
 	defer swarm.Close()
-	file, err := os.Create(a.imageFile())
+	file, err := os.Create(a.image.fileName())
 	noError(t, err)
 	defer func() { noError(t, file.Close()) }()
-	d, done := a.newDownload(), make(chan error, 1)
+	d, done := a.image.newDownload(), make(chan error, 1)
 	go func() {
 		_, err := d.Run(t.Context(), swarm, file)
 		done <- err

@@ -10,7 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/swarm/download"
 	"github.com/samara-hpc/samara/seeder"
@@ -24,6 +26,14 @@ const (
 // A prefetch is the image that a node downloads and seeds beside the one that it runs. Its methods may be called from
 // any goroutine.
 type prefetch struct {
+	log         *slog.Logger
+	timeline    *timeline
+	manifest    *fleet.Manifest
+	controllers *client.Client
+	iface       *bootnet.Interface
+	image       *image
+	paused      func() pauseState
+
 	changed chan struct{}                              // has a value after the order has named another image
 	memory  func() (total, available int64, err error) // download.Memory, or a test's
 
@@ -65,8 +75,12 @@ func (p *prefetch) locked(f func()) {
 	f()
 }
 
-// order takes the order of a response, which may be nil.
-func (p *prefetch) order(o *fleet.PrefetchOrder) {
+// apply takes the order of a response. A response without one ends the prefetch.
+func (p *prefetch) apply(_ context.Context, r response) {
+	o := r.Prefetch
+	if o == nil && r.Stale { // A controller that lags may not know of the order.
+		return
+	}
 	var wanted nextImage
 	if o != nil {
 		wanted = nextImage{o.Image, o.Root}
@@ -87,6 +101,8 @@ func (p *prefetch) order(o *fleet.PrefetchOrder) {
 		d.SetPeers(o.Peers, o.Origin)
 	}
 }
+
+func (p *prefetch) addTo(r *fleet.Report) { r.Prefetch = p.report(p.paused(), time.Now()) }
 
 // report returns the state of the prefetch of a node that has a pause.
 func (p *prefetch) report(pause pauseState, now time.Time) fleet.PrefetchReport {
@@ -139,25 +155,23 @@ func (p *prefetch) takeFile() (*os.File, fleet.Blob) {
 	return f, p.blob
 }
 
-// offerPrefetch puts into the node's reports where it would keep a second image.
-func (a *agent) offerPrefetch() {
-	p := &a.prefetch
+// offer puts into the node's reports where it would keep a second image.
+func (p *prefetch) offer() {
 	p.locked(func() {
-		p.keeps = a.keepsImage()
-		if p.store = fleet.PrefetchToRAM; a.image.cache != nil {
+		p.keeps = p.image.isKept()
+		if p.store = fleet.PrefetchToRAM; p.image.cache != nil {
 			p.store = fleet.PrefetchToCache
 		}
 	})
 }
 
-// keepPrefetch carries out the orders of controllers until ctx ends. It leaves the file in RAM to the next boot.
-func (a *agent) keepPrefetch(ctx context.Context) {
-	p := &a.prefetch
-	a.offerPrefetch()
+// run carries out the orders of controllers until ctx ends. It leaves the file in RAM to the next boot.
+func (p *prefetch) run(ctx context.Context) {
+	p.offer()
 	var running background
 	defer running.stop()
 	for {
-		a.timeline.notify()
+		p.timeline.notify()
 		select {
 		case <-ctx.Done():
 			return
@@ -169,24 +183,23 @@ func (a *agent) keepPrefetch(ctx context.Context) {
 			if p.job = nil; p.wanted != (nextImage{}) {
 				j := &prefetchJob{nextImage: p.wanted, workedAt: time.Now()}
 				p.job = j
-				running.replace(ctx, func(ctx context.Context) { a.runPrefetch(ctx, j) })
+				running.replace(ctx, func(ctx context.Context) { p.runJob(ctx, j) })
 			}
 		})
 	}
 }
 
-// runPrefetch makes attempts at a job until ctx ends.
-func (a *agent) runPrefetch(ctx context.Context, j *prefetchJob) {
-	p := &a.prefetch
+// runJob makes attempts at a job until ctx ends.
+func (p *prefetch) runJob(ctx context.Context, j *prefetchJob) {
 	for {
-		err := a.holdImage(ctx, j)
+		err := p.holdImage(ctx, j)
 		if ctx.Err() != nil {
 			return
 		}
-		a.log.Warn("cannot prefetch the next image, retrying later", "image", j.ref, "err", err)
+		p.log.Warn("cannot prefetch the next image, retrying later", "image", j.ref, "err", err)
 		p.setFile(nil, fleet.Blob{})
 		p.locked(func() { j.failure, j.have, j.complete = clip(err.Error()), 0, false })
-		a.timeline.notify()
+		p.timeline.notify()
 		if retry.Sleep(ctx, prefetchRetry) != nil {
 			return
 		}
@@ -194,12 +207,11 @@ func (a *agent) runPrefetch(ctx context.Context, j *prefetchJob) {
 }
 
 // holdImage downloads the image of a job while seeding is not paused, and then seeds it. It returns why it gives up.
-func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
-	p := &a.prefetch
-	if j.root == a.manifest.Root && a.keepsImage() {
-		return a.holdOwnImage(ctx, j)
+func (p *prefetch) holdImage(ctx context.Context, j *prefetchJob) error {
+	if j.root == p.manifest.Root && p.image.isKept() {
+		return p.holdOwnImage(ctx, j)
 	}
-	place, err := a.openPrefetch(ctx, j.root)
+	place, err := p.openPlace(ctx, j.root)
 	if err != nil {
 		return err
 	}
@@ -212,14 +224,14 @@ func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
 		var torrent []byte
 		var complete bool
 		p.locked(func() { torrent, complete = j.torrent, j.complete })
-		switch paused := a.seeding.pausedBySettings().reason != ""; {
+		switch paused := p.paused().reason != ""; {
 		case inSwarm && paused && !complete:
 			swarm.stop()
 			inSwarm = false
 		case !inSwarm && !paused && torrent != nil:
-			d := a.newPrefetchDownload(j, torrent, place)
+			d := p.newDownload(j, torrent, place)
 			swarm.replace(ctx, func(ctx context.Context) {
-				if err := a.joinSwarm(ctx, j, d, place.file); ctx.Err() == nil {
+				if err := p.joinSwarm(ctx, j, d, place.file); ctx.Err() == nil {
 					fail(err)
 				}
 			})
@@ -240,50 +252,49 @@ func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
 }
 
 // holdOwnImage is holdImage for a version with the same bytes as the one that runs. It needs no room.
-func (a *agent) holdOwnImage(ctx context.Context, j *prefetchJob) error {
-	if own := a.image.file; own != nil {
+func (p *prefetch) holdOwnImage(ctx context.Context, j *prefetchJob) error {
+	if own := p.image.file; own != nil {
 		fd, err := unix.FcntlInt(own.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
 			return fmt.Errorf("open the image again: %w", err)
 		}
-		a.prefetch.setFile(os.NewFile(uintptr(fd), own.Name()), j.root)
+		p.setFile(os.NewFile(uintptr(fd), own.Name()), j.root)
 	}
-	a.prefetch.locked(func() { j.have, j.complete = j.root.Size, true })
-	a.timeline.notify()
+	p.locked(func() { j.have, j.complete = j.root.Size, true })
+	p.timeline.notify()
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func (a *agent) newPrefetchDownload(j *prefetchJob, torrent []byte, place prefetchPlace) *download.Download {
+func (p *prefetch) newDownload(j *prefetchJob, torrent []byte, place prefetchPlace) *download.Download {
 	return download.New(download.Config{
 		Blob:         j.root,
 		Torrent:      torrent,
-		Controllers:  a.client,
+		Controllers:  p.controllers,
 		MaxRequest:   j.maxRequest,
-		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
+		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(p.iface.Name), p.manifest.Seeding),
 		Resume:       place.resume,
 		Base:         place.base,
 		Logger:       slog.New(slog.DiscardHandler), // its lines are for the console of a boot
-		OnNeedPeers:  a.timeline.notifyNow,
+		OnNeedPeers:  p.timeline.notifyNow,
 		OnFirstPiece: func(time.Time) {},
-		OnLastPiece:  func(detail string) { a.log.Info("prefetched the next image: "+detail, "image", j.ref) },
-		OnStall:      func(reason string) { a.prefetch.locked(func() { j.stall = clip(reason) }) },
+		OnLastPiece:  func(detail string) { p.log.Info("prefetched the next image: "+detail, "image", j.ref) },
+		OnStall:      func(reason string) { p.locked(func() { j.stall = clip(reason) }) },
 	})
 }
 
 // joinSwarm downloads the image of a job, and seeds it until ctx ends. It returns why it has left the swarm.
-func (a *agent) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Download, file seeder.File) error {
-	p := &a.prefetch
-	client, _ := a.image.current()
+func (p *prefetch) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Download, file seeder.File) error {
+	client, _ := p.image.current()
 	p.locked(func() { j.download, j.stall = d, "" })
-	defer a.timeline.notify()
+	defer p.timeline.notify()
 	defer p.locked(func() { j.download, j.complete, j.stall = nil, false, "" })
 	if _, err := d.Run(ctx, client, file); err != nil {
 		return err
 	}
 	defer d.Leave(client)
 	p.locked(func() { j.complete = true })
-	a.timeline.notifyNow() // its drain may be due
+	p.timeline.notifyNow() // its drain may be due
 	<-ctx.Done()
 	return ctx.Err()
 }

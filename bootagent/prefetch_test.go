@@ -110,7 +110,7 @@ func (l *prefetchLab) softReboot(image fleet.Manifest) (*agent, seeder.Progress)
 	l.stop()
 	next, address := newFakeController(l.t, l.content)
 	next.manifest.Root, next.manifest.Torrent, next.manifest.SwarmPort = image.Root, image.Torrent, 17602
-	next.manifest.Disks, s.image.disk = l.controller.manifest.Disks, l.agent.rootDiskForSuccessor()
+	next.manifest.Disks, s.image.disk = l.controller.manifest.Disks, l.agent.image.rootDiskForSuccessor()
 	next.reuse.Store(l.controller.reuse.Load())
 	l.controller, l.address = next, address
 	l.answer(nil, fleet.Seeding{})
@@ -132,7 +132,7 @@ func TestASoftRebootTakesOverThePrefetchedImageAndRepairsIt(t *testing.T) {
 	if p.FromOrigin != info.PieceLength || p.FromFile != l.next.Root.Size-info.PieceLength {
 		t.Errorf("the soft reboot has %+v, want only one piece of %d bytes from the origin", p, info.PieceLength)
 	}
-	if got, err := os.ReadFile(s.imageFile()); err != nil || string(got) != l.content {
+	if got, err := os.ReadFile(s.image.fileName()); err != nil || string(got) != l.content {
 		t.Errorf("the file to mount has %d bytes, %v; want the next image", len(got), err)
 	}
 }

@@ -28,18 +28,18 @@ type prefetchPlace struct {
 	needs int64    // the bytes of RAM that it will have in the end
 }
 
-// openPrefetch returns the place for the next image.
-func (a *agent) openPrefetch(ctx context.Context, blob fleet.Blob) (prefetchPlace, error) {
-	if cache := a.image.cache; cache != nil {
-		slot, err := cache.Place(blob, a.manifest.Root.Digest)
+// openPlace returns the place for the next image.
+func (p *prefetch) openPlace(ctx context.Context, blob fleet.Blob) (prefetchPlace, error) {
+	if cache := p.image.cache; cache != nil {
+		slot, err := cache.Place(blob, p.manifest.Root.Digest)
 		if err != nil {
 			return prefetchPlace{}, err
 		}
-		return prefetchPlace{file: slot, resume: !slot.Replaces(), base: a.image.base(blob)}, nil
+		return prefetchPlace{file: slot, resume: !slot.Replaces(), base: p.image.base(blob)}, nil
 	}
-	reuse := a.mapFromRunning(ctx, blob)
+	reuse := p.mapFromRunning(ctx, blob)
 	place := prefetchPlace{needs: reuse.Missing()}
-	if err := a.prefetch.checkRoom(place.needs, 0, 1); err != nil {
+	if err := p.checkRoom(place.needs, 0, 1); err != nil {
 		return place, err
 	}
 	// A file without a name needs no mount, and its memory is free once it is closed, also if the agent dies.
@@ -49,25 +49,25 @@ func (a *agent) openPrefetch(ctx context.Context, blob fleet.Blob) (prefetchPlac
 	}
 	f := os.NewFile(uintptr(fd), "the next image")
 	if err := download.InterleaveFile(f, blob.Size); err != nil {
-		a.log.Warn("cannot spread the next image over the NUMA nodes", "err", err)
+		p.log.Warn("cannot spread the next image over the NUMA nodes", "err", err)
 	}
-	a.prefetch.setFile(f, blob)
+	p.setFile(f, blob)
 	place.file, place.inRAM = f, f
 	if place.needs < blob.Size {
 		// The node seeds the other pieces from the image that it runs. The soft reboot copies them into f.
-		place.file, place.resume = delta.NewFile(reuse, a.image.file, f), true
+		place.file, place.resume = delta.NewFile(reuse, p.image.file, f), true
 	}
 	return place, nil
 }
 
 // mapFromRunning returns what the image in RAM has of another one. The map is empty if that is not known.
-func (a *agent) mapFromRunning(ctx context.Context, blob fleet.Blob) delta.Map {
-	if a.keepsImage() {
-		m, err := download.FetchMap(ctx, a.client, a.manifest.Root, blob)
+func (p *prefetch) mapFromRunning(ctx context.Context, blob fleet.Blob) delta.Map {
+	if p.image.isKept() {
+		m, err := download.FetchMap(ctx, p.controllers, p.manifest.Root, blob)
 		if err == nil {
 			return m
 		}
-		a.log.Info("cannot reuse the running image, prefetching all of the next one", "err", err)
+		p.log.Info("cannot reuse the running image, prefetching all of the next one", "err", err)
 	}
 	return delta.Map{New: blob}
 }
@@ -103,22 +103,22 @@ func (a *agent) handOverPrefetch() {
 
 // adoptPrefetch makes the file that the boot before has prefetched the image's, if it is of that image, and frees it
 // otherwise. It returns the bytes of RAM that the image has by that.
-func (a *agent) adoptPrefetch() int64 {
-	f, blob := a.prefetch.takeFile()
+func (i *image) adoptPrefetch() int64 {
+	f, blob := i.takePrefetch()
 	if f == nil {
 		return 0
 	}
-	if blob != a.manifest.Root || a.image.slot != nil {
+	if blob != i.manifest.Root || i.slot != nil {
 		_ = f.Close() // nobody reads it again
 		return 0
 	}
-	a.image.file, a.image.resume, a.image.prefetched = f, true, true
+	i.file, i.resume, i.prefetched = f, true, true
 	return min(allocated(f), blob.Size)
 }
 
 // linkPrefetch gives an adopted file the name by which it is mounted.
-func (a *agent) linkPrefetch() error {
-	err := os.Symlink(fmt.Sprintf("/proc/self/fd/%d", a.image.file.Fd()), a.imageFile())
+func (i *image) linkPrefetch() error {
+	err := os.Symlink(fmt.Sprintf("/proc/self/fd/%d", i.file.Fd()), i.fileName())
 	if err != nil && !errors.Is(err, os.ErrExist) { // from an earlier attempt
 		return fmt.Errorf("name the prefetched image: %w", err)
 	}

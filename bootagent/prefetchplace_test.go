@@ -117,7 +117,7 @@ func TestABadHintCostsOnlyADownload(t *testing.T) {
 				t.Errorf("got %+v, want %d bytes from the origin", got, c.want)
 			}
 			s, _ := l.softReboot(l.next)
-			if got, err := os.ReadFile(s.imageFile()); err != nil || string(got) != l.content {
+			if got, err := os.ReadFile(s.image.fileName()); err != nil || string(got) != l.content {
 				t.Errorf("the file to mount has %d bytes, %v; want the next image", len(got), err)
 			}
 		})

@@ -2,14 +2,13 @@ package bootagent
 
 import (
 	"context"
-	"net/netip"
+	"log/slog"
 	"runtime"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/internal/host"
-	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
@@ -21,20 +20,26 @@ const (
 	transferEnds   = 1 << 20  // less than idle priority allows beside a job
 )
 
-// adjustPriority gives a resident agent idle priority while it transfers an image, so that it takes no time from jobs.
+// A priority sets the scheduling priority of the agent's process.
+type priority struct {
+	log           *slog.Logger
+	peerConnected <-chan struct{}
+}
+
+// adjust gives a resident agent idle priority while it transfers an image, so that it takes no time from jobs.
 // It returns when ctx ends.
 //
 // At other times the agent has normal priority. A thread with idle priority gets 0.3 % of a processor that one job
 // uses, and less with each further one, until the agent answers no probes and its node counts as dead. So it also has
 // normal priority on an overloaded node, where it is only one of many threads that wait.
-func (a *agent) adjustPriority(ctx context.Context) {
+func (p *priority) adjust(ctx context.Context) {
 	select {
-	case <-a.peerConnected: // during the boot
+	case <-p.peerConnected: // during the boot
 	default:
 	}
 	moved, transferring, idle := bytesMoved(sysfs.Text("/proc/self/io")), false, false
 	for {
-		connected := a.peerConnected
+		connected := p.peerConnected
 		if transferring {
 			connected = nil
 		}
@@ -51,21 +56,10 @@ func (a *agent) adjustPriority(ctx context.Context) {
 		if want := transferring && !isOverloaded(sysfs.Text("/proc/loadavg"), runtime.NumCPU()); want != idle {
 			idle = want
 			if err := host.SetPriority(idle); err != nil {
-				a.log.Warn("cannot change agent priority", "err", err)
+				p.log.Warn("cannot change agent priority", "err", err)
 			}
 		}
 	}
-}
-
-// allowPeer reports whether an address may take part in the swarm. If so, a transfer is about to begin.
-func (a *agent) allowPeer(peer netip.Addr) bool {
-	allowed := a.allowlist.Load().Contains(peer)
-	if allowed {
-		retry.Wake(a.peerConnected)
-	} else if a.refusals.callsForUpdate(a.allowlist.Load().ID, time.Now()) {
-		a.timeline.notifyNow() // the answer to a report has the present allowlist
-	}
-	return allowed
 }
 
 // bytesMoved returns how much a process has read and written, also on sockets, given its proc_pid_io(5).

@@ -26,6 +26,8 @@ type crash struct {
 	files []string // the records, which are removed once a controller has the text
 }
 
+func (c *crash) addTo(r *fleet.Report) { r.Crash = c.text }
+
 // readCrash reads the records of a crash. The node boots without them all the same.
 func (a *agent) readCrash(context.Context) (string, error) {
 	if err := unix.Mount("pstore", pstoreDir, "pstore", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil && !errors.Is(err, unix.EBUSY) {

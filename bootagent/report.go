@@ -1,10 +1,8 @@
 package bootagent
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +14,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
-	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // A timeline records the phases that this boot has reached, and why the current step fails. Its methods may be called from
@@ -104,15 +101,13 @@ func (t *timeline) gather(ctx context.Context) {
 	}
 }
 
-// report returns the report of a boot.
-func (t *timeline) report(bootID string, swarm fleet.SwarmReport) fleet.Report {
+func (t *timeline) addTo(r *fleet.Report) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := fleet.Report{BootID: bootID, Failure: t.failure, Swarm: swarm, Phases: []fleet.PhaseReport{}}
+	r.Failure, r.Phases = t.failure, []fleet.PhaseReport{}
 	for _, p := range t.phases {
 		r.Phases = append(r.Phases, fleet.PhaseReport{Phase: p.phase, Age: time.Since(p.at), Detail: p.detail})
 	}
-	return r
 }
 
 // clip shortens text to the limit of a report, and removes control characters.
@@ -125,6 +120,9 @@ const (
 	maxReportInterval = 30 * time.Second
 	reportDelay       = 300 * time.Millisecond // after a change, so that one report has several
 )
+
+// reportBackoff is the delay before a report that no controller received is sent again.
+var reportBackoff = retry.Backoff{Base: time.Second, Max: 30 * time.Second}
 
 // runReporter sends reports until ctx ends: unauthenticated ones of failures until the node has enrolled.
 func (a *agent) runReporter(ctx context.Context) {
@@ -147,7 +145,7 @@ func (a *agent) runReporter(ctx context.Context) {
 				a.log.Warn("cannot send reports to any controller, retrying", "err", err)
 			}
 			if errors.Is(err, fleet.ErrNotTrusted) { // the certificate has expired early if a controller's clock was set
-				retry.Wake(a.renewNow)
+				retry.Wake(a.session.renewNow)
 			}
 			wait = reportBackoff.Delay(failures)
 			if a.resets.mayBlock(time.Now()) {
@@ -172,7 +170,6 @@ func (a *agent) runReporter(ctx context.Context) {
 // sendReport sends a report, applies the answer, and returns when to send the next.
 func (a *agent) sendReport(ctx context.Context) (time.Duration, error) {
 	report := a.report()
-	a.inventory.addTo(&report)
 	response, err := a.postReport(ctx, report)
 	if err != nil {
 		return 0, err
@@ -183,18 +180,14 @@ func (a *agent) sendReport(ctx context.Context) (time.Duration, error) {
 	flashed := report.Health.Flash.Running
 	if report.Rebooting && (flashed || response.Method != fleet.MethodPower) { // The BMC carries out that method.
 		if flashed {
-			a.rebootByFirmware(ctx)
+			a.reboots.byFirmware(ctx)
 		} else {
 			a.rebootNode(ctx, response.Method)
 		}
-		a.rebooting.Store(false)
+		a.reboots.requested.Store(false)
 		return minReportInterval, nil
 	}
-	if response.WantInventory && report.Inventory == nil && a.inventory.want() {
-		a.timeline.notify()
-	}
-	a.health.setBaseline(response, report.Health.Parts != "")
-	a.applyResponse(ctx, response)
+	a.apply(ctx, report, response)
 	interval := response.Interval
 	if interval <= 0 {
 		interval = maxReportInterval
@@ -206,16 +199,16 @@ func (a *agent) sendReport(ctx context.Context) (time.Duration, error) {
 func (a *agent) postReport(ctx context.Context, report fleet.Report) (fleet.ReportResponse, error) {
 	for attempt := 1; ; attempt++ {
 		var response fleet.ReportResponse
-		err := call(ctx, a.client, fleet.AgentReportPath, report, &response)
+		err := call(ctx, a.session.client, fleet.AgentReportPath, report, &response)
 		if err != nil {
 			return response, err
 		}
-		isFinal := !response.Stale || attempt > len(a.client.Addresses())/2 // a majority has each change
+		isFinal := !response.Stale || attempt > len(a.session.client.Addresses())/2 // a majority has each change
 		if isFinal {
-			a.offerParts(ctx, response.WantParts) // before another controller becomes the first
+			a.parts.offer(ctx, response.WantParts) // before another controller becomes the first
 		}
 		if !isFinal || response.CutOff {
-			a.client.Rotate()
+			a.session.client.Rotate()
 		}
 		if isFinal {
 			return response, nil
@@ -223,82 +216,10 @@ func (a *agent) postReport(ctx context.Context, report fleet.Report) (fleet.Repo
 	}
 }
 
-// report returns what a controller is to know of this node now.
-func (a *agent) report() fleet.Report {
-	swarm := fleet.SwarmReport{}
-	if p, ok := a.image.progress(); ok {
-		swarm = swarmReport(a.manifest.Root.Digest, p)
-	}
-	if seederClient, _ := a.image.current(); seederClient != nil {
-		swarm.BannedPeers = seederClient.BannedPeers()
-	}
-	swarm.Processed, swarm.MaxRequest = a.image.processed(), origin.MaxLongBlock
-	paused := a.seeding.paused()
-	swarm.Allowlist, swarm.Paused, swarm.Ended = a.allowlist.Load().ID, paused.reason, paused.ended
-	if a.seeding.canSendAgent() && !a.rebooting.Load() {
-		swarm.Agent = a.program.digest
-	}
-	report := a.timeline.report(a.manifest.BootID, swarm)
-	report.Image = fleet.ImageRef{Name: a.manifest.Image, Version: a.manifest.Version}
-	report.Uptime, _ = uptime() // without it, controllers order reports by their arrival
-	report.AnswersProbes, report.RebootsItself = a.answersProbes.Load(), a.rebootsItself.Load()
-	report.UserPorts = firstUserPort("/proc/sys/net/ipv4/ip_unprivileged_port_start")
-	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
-	report.Prefetch = a.prefetch.report(a.seeding.pausedBySettings(), time.Now())
-	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
-	report.Health.Withdrawal = cmp.Or(report.Health.Withdrawal, fleet.WithdrawalPossible)
-	report.Health.PoweringOff = a.powersOff.Load()
-	report.Wipe, report.BMC = a.wiping.report(), a.bmc.report()
-	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
-	if a.ownsMachine {
-		sys := os.DirFS("/sys")
-		report.BootMode, report.SecureBoot = bootMode(sys), a.secureBoot.state(sys)
-	}
-	return report
-}
-
-// applyResponse does what a controller has answered to a report.
-func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
-	if r.Allowlist != nil {
-		a.allowlist.Store(r.Allowlist)
-	}
-	a.seeding.set(r.Seeding, r.SeedAfterBoot)
-	if r.Checks != nil {
-		select {
-		case a.health.changed <- *r.Checks:
-		default:
-		}
-	}
-	if r.Undrain != nil {
-		a.drain.undrain.Store(r.Undrain)
-	}
-	if r.Health != (fleet.HealthPolicy{}) {
-		a.drain.undrain.Store(&r.Health.Undrain)
-	}
-	a.health.setPolicy(r.Health)
-	if r.Renew {
-		retry.Wake(a.renewNow)
-	}
-	// A withdrawal begins before the drain of a rollout changes, and ends after it, so undrain cannot run in between.
-	if r.Withdrawal != nil {
-		a.followWithdrawal(ctx, r.Withdrawal)
-	}
-	if a.timeline.hasReached(fleet.PhaseSwitched) {
-		a.files.order(r)
-		a.drainNode(ctx, r.Drain)
-	}
-	if r.Flash != nil && !r.Stale { // A controller that lags may not know that the rollout was aborted.
-		a.startFlash(ctx, *r.Flash)
-	}
-	if r.Withdrawal == nil && !r.Stale { // A controller that lags may not know of it.
-		a.followWithdrawal(ctx, nil)
-	}
-	if r.Prefetch != nil || !r.Stale { // a controller that lags may not know of the order
-		a.prefetch.order(r.Prefetch)
-	}
-	if _, download := a.image.current(); download != nil {
-		download.SetPeers(r.Peers, r.Origin)
-	}
+// addKernelState adds the uptime, and the ports that users may bind.
+func addKernelState(r *fleet.Report) {
+	r.Uptime, _ = uptime() // without it, controllers order reports by their arrival
+	r.UserPorts = firstUserPort("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 }
 
 // firstUserPort returns fleet.Report.UserPorts from the kernel's setting, which the image may have changed.
@@ -330,8 +251,10 @@ func (a *agent) reportBeforeEnrollment(ctx context.Context) bool {
 		case <-a.timeline.changed:
 		case <-tick.C:
 		}
-		if failure := a.timeline.report("", fleet.SwarmReport{}).Failure; failure != "" {
-			stage1.ReportFailureFrom(ctx, *a.source.Load(), a.cmdline, failure)
+		var r fleet.Report
+		a.timeline.addTo(&r)
+		if r.Failure != "" {
+			stage1.ReportFailureFrom(ctx, *a.session.source.Load(), a.cmdline, r.Failure)
 		}
 	}
 }

@@ -43,13 +43,13 @@ func TestAnyClockReachesTheControllers(t *testing.T) {
 	} {
 		now := time.Now().Add(-ahead) // the cluster's time, as it were
 		l := &lab{clustertest.New(t, now)}
-		a := withoutRoot(newAgent(quietLog(), ""))
+		a := withoutRoot(testAgent(quietLog(), ""))
 		a.cmdline = cmdline.Args{Controllers: nil, Pin: l.Pin, Time: now.Add(-up)}
 		a.cmdline.Controllers = append(a.cmdline.Controllers, l.Controller(l.Issue(identity.RoleController, now), clustertest.Answer(struct{}{})))
 		if err := a.applyCmdline(); err != nil {
 			t.Fatal(err)
 		}
-		if err := call(t.Context(), a.client, "/", struct{}{}, &struct{}{}); err != nil {
+		if err := call(t.Context(), a.session.client, "/", struct{}{}, &struct{}{}); err != nil {
 			t.Errorf("a clock that is %s: %v", clock, err)
 		}
 		a.close()
@@ -158,18 +158,18 @@ func TestTheAgentFollowsANewCA(t *testing.T) {
 	})
 	a := l.agent(c)
 	var err error
-	if a.key, _, err = identity.NewKey(); err != nil {
+	if a.session.key, _, err = identity.NewKey(); err != nil {
 		t.Fatal(err)
 	}
-	a.renewAt = time.Now().Add(time.Hour)
+	a.session.renewAt = time.Now().Add(time.Hour)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	go func() { defer close(done); a.keepCertificate(ctx) }()
 	if _, err := a.sendReport(ctx); err != nil {
 		t.Fatal(err)
 	}
-	close(a.enrolled)
-	for deadline := time.Now().Add(time.Minute); (*a.pins.Load())[0] != next.Pin; <-time.After(10 * time.Millisecond) {
+	go func() { defer close(done); a.session.keepCertificate(ctx) }()
+	deadline := time.Now().Add(time.Minute)
+	for ; (*a.session.pins.Load())[0] != next.Pin; <-time.After(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the certificate was not renewed")
 		}
@@ -183,10 +183,10 @@ func TestTheAgentFollowsANewCA(t *testing.T) {
 
 func TestARefusedPeerMakesTheNodeAskForTheAllowlist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, added := newAgent(quietLog(), t.TempDir()), netip.MustParseAddr("10.0.0.7")
+		a, added := testAgent(quietLog(), t.TempDir()), netip.MustParseAddr("10.0.0.7")
 		check := func(when string, peer netip.Addr, wantAllowed, wantReport bool) {
 			t.Helper()
-			allowed, reported := a.allowPeer(peer), len(a.timeline.urgent) > 0
+			allowed, reported := a.admission.allowPeer(peer), len(a.timeline.urgent) > 0
 			if allowed != wantAllowed || reported != wantReport {
 				t.Errorf("%s: allowed %t and reported %t, want %t and %t",
 					when, allowed, reported, wantAllowed, wantReport)

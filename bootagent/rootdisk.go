@@ -29,35 +29,34 @@ type rootDisk struct {
 }
 
 // rootDiskForSuccessor returns the rootDisk for a soft reboot, which must not overwrite the image that runs.
-func (a *agent) rootDiskForSuccessor() rootDisk {
-	d := a.image.disk
-	d.running = a.manifest.Root.Digest
+func (i *image) rootDiskForSuccessor() rootDisk {
+	d := i.disk
+	d.running = i.manifest.Root.Digest
 	return d
 }
 
-// placeImage finds the image's slot in the cache, if the node is to boot from its disk and can.
-func (a *agent) placeImage() {
-	i := &a.image
-	if a.manifest.Disks.Root != fleet.RootDisk || i.placed {
+// place finds the image's slot in the cache, if the node is to boot from its disk and can.
+func (i *image) place() {
+	if i.manifest.Disks.Root != fleet.RootDisk || i.placed {
 		return
 	}
 	i.placed = true
-	err := a.openCache()
+	err := i.openCache()
 	if err == nil {
-		i.slot, err = i.disk.cache.Place(a.manifest.Root, i.disk.running)
+		i.slot, err = i.disk.cache.Place(i.manifest.Root, i.disk.running)
 	}
 	if err != nil {
-		a.leaveDisk(err)
+		i.leaveDisk(err)
 		return
 	}
 	i.cache, i.resume = i.disk.cache, !i.slot.Replaces()
 }
 
-// errNoCache means that the plan of the disks has no cache. a.disks has the reason.
+// errNoCache means that the plan of the disks has no cache. disks.status has the reason.
 var errNoCache = errors.New("no cache partition")
 
-func (a *agent) openCache() (err error) {
-	d := &a.image.disk
+func (i *image) openCache() (err error) {
+	d := &i.disk
 	switch {
 	case d.failure != "":
 		return errors.New(d.failure)
@@ -65,7 +64,7 @@ func (a *agent) openCache() (err error) {
 		return nil
 	}
 	var cache string
-	if cache, d.writable = a.disks.cacheDevices(); cache == "" {
+	if cache, d.writable = i.disks.cacheDevices(); cache == "" {
 		return errNoCache
 	}
 	d.cache, err = imagecache.Open(cache)
@@ -74,9 +73,8 @@ func (a *agent) openCache() (err error) {
 
 // leaveDisk makes this boot go on in RAM, and reports why. The next attempt to fetch the image begins with what the
 // cache has.
-func (a *agent) leaveDisk(reason error) {
-	i := &a.image
-	a.log.Warn("cannot use the root mode disk, booting into RAM", "err", reason)
+func (i *image) leaveDisk(reason error) {
+	i.log.Warn("cannot use the root mode disk, booting into RAM", "err", reason)
 	if client, d := i.current(); d != nil {
 		d.Leave(client)
 		i.set(client, nil)
@@ -86,10 +84,10 @@ func (a *agent) leaveDisk(reason error) {
 	}
 	i.cache, i.slot, i.resume, i.verified = nil, nil, false, false
 	if errors.Is(reason, errNoCache) {
-		a.disks.setRoot(fleet.RootOverlay, "")
+		i.disks.setRoot(fleet.RootOverlay, "")
 		return
 	}
-	a.disks.setRoot(fleet.RootOverlay, reason.Error())
+	i.disks.setRoot(fleet.RootOverlay, reason.Error())
 	// The image of a soft reboot may fit, but that formats nothing.
 	if !errors.Is(reason, imagecache.ErrNoRoom) || i.disk.format.name == "" {
 		i.disk.failure = reason.Error()
@@ -97,13 +95,13 @@ func (a *agent) leaveDisk(reason error) {
 }
 
 // mountFromDisk mounts the image in the cache at the root, with a new directory of the writable partition over it.
-func (a *agent) mountFromDisk(ctx context.Context) error {
-	d := &a.image.disk
-	if err := mountLayers(a.root, a.image.slot.Attach); err != nil {
+func (r *rootMount) mountFromDisk(ctx context.Context) error {
+	d := &r.image.disk
+	if err := mountLayers(r.newRoot, r.image.slot.Attach); err != nil {
 		return err
 	}
 	if d.format.name == "" {
-		if err := d.formatWritable(ctx, a.root); err != nil {
+		if err := d.formatWritable(ctx, r.newRoot); err != nil {
 			return fmt.Errorf("format %s for the writable layer: %w", d.writable, err)
 		}
 	}
@@ -117,17 +115,17 @@ func (a *agent) mountFromDisk(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("make the writable layer on %s: %w", d.writable, err)
 	}
-	if err := mountOverlay(a.root, dir); err != nil {
+	if err := mountOverlay(r.newRoot, dir); err != nil {
 		return err
 	}
 	layers, err := os.OpenRoot(rwDir) // which loses its name before the next init starts
 	if err != nil {
 		return err
 	}
-	if err := a.openFiles(dir+"/upper", ""); err != nil {
+	if err := r.openFiles(dir+"/upper", ""); err != nil {
 		return errors.Join(err, layers.Close())
 	}
-	a.image.tidy = func(context.Context) error { return removeOtherLayers(layers, path.Base(dir)) }
+	r.tidy = func(context.Context) error { return removeOtherLayers(layers, path.Base(dir)) }
 	return nil
 }
 

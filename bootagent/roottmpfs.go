@@ -17,9 +17,9 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
-// unpackRoot mounts a tmpfs at the root and copies the image into it.
-func (a *agent) unpackRoot(ctx context.Context) error {
-	if err := mountLayers(a.root, attachFile(a.imageFile())); err != nil {
+// unpack mounts a tmpfs at the root and copies the image into it.
+func (r *rootMount) unpack(ctx context.Context) error {
+	if err := mountLayers(r.newRoot, attachFile(r.image.fileName())); err != nil {
 		return err
 	}
 	size, err := reconcile.UnpackedSize(lowerDir)
@@ -35,50 +35,50 @@ func (a *agent) unpackRoot(ctx context.Context) error {
 	}
 	limit := size + int64(machine.Totalram)*int64(machine.Unit)/2 // the node may write as much as rwSize
 	options := fmt.Sprintf("mode=755,size=%d%s", limit, download.InterleaveOption())
-	if err := unix.Mount("tmpfs", a.root, "tmpfs", 0, options); err != nil {
-		return fmt.Errorf("mount a tmpfs of %d bytes on %s: %w", limit, a.root, err)
+	if err := unix.Mount("tmpfs", r.newRoot, "tmpfs", 0, options); err != nil {
+		return fmt.Errorf("mount a tmpfs of %d bytes on %s: %w", limit, r.newRoot, err)
 	}
-	lost, err := reconcile.Unpack(ctx, lowerDir, a.root, func(size int64) { a.image.unpacked.Add(size) })
+	lost, err := reconcile.Unpack(ctx, lowerDir, r.newRoot, func(size int64) { r.image.unpacked.Add(size) })
 	if err != nil {
 		return fmt.Errorf("unpack the image: %w", err)
 	}
 	if lost > 0 {
-		a.log.Warn(fmt.Sprintf("the root lacks %d extended attributes of the image, which this kernel's tmpfs "+
+		r.log.Warn(fmt.Sprintf("the root lacks %d extended attributes of the image, which this kernel's tmpfs "+
 			"refuses; the root mode overlay keeps them", lost))
 	}
 	// A private bind mount shows the root without what will be mounted in it.
 	const originals = rwDir + "/originals"
 	err = errors.Join(os.Mkdir(originals, 0o700), os.Mkdir(upperDir, 0o700),
-		unix.Mount(a.root, upperDir, "", unix.MS_BIND, ""), unix.Mount("", upperDir, "", unix.MS_PRIVATE, ""))
+		unix.Mount(r.newRoot, upperDir, "", unix.MS_BIND, ""), unix.Mount("", upperDir, "", unix.MS_PRIVATE, ""))
 	if err != nil {
 		return fmt.Errorf("prepare %s: %w", rwDir, err)
 	}
-	a.image.tidy = a.dropImage
-	err = a.openFiles(upperDir, originals)
-	return errors.Join(err, host.UnmountAll(upperDir), host.UnmountAll(rwDir), host.UnmountAll(lowerDir)) // a.files holds them open
+	r.tidy = r.dropImage
+	err = r.openFiles(upperDir, originals) // This holds the layers open, so they can be unmounted.
+	return errors.Join(err, host.UnmountAll(upperDir), host.UnmountAll(rwDir), host.UnmountAll(lowerDir))
 }
 
 // dropImage ends the seeding of an unpacked image once no peer needs it, and frees the squashfs.
-func (a *agent) dropImage(ctx context.Context) error {
-	if err := waitForPeers(ctx, a.image.progress); err != nil {
+func (r *rootMount) dropImage(ctx context.Context) error {
+	if err := waitForPeers(ctx, r.image.progress); err != nil {
 		return err
 	}
-	return a.freeImage(ctx)
+	return r.freeImage(ctx)
 }
 
-func (a *agent) freeImage(ctx context.Context) error {
-	if err := a.files.root.DropImage(ctx); err != nil {
+func (r *rootMount) freeImage(ctx context.Context) error {
+	if err := r.files.root.DropImage(ctx); err != nil {
 		return fmt.Errorf("drop the squashfs: %w", err)
 	}
-	a.seeding.end("the root mode is tmpfs, and the node has dropped its squashfs")
-	if client, d := a.image.current(); d != nil {
+	r.endSeeding("the root mode is tmpfs, and the node has dropped its squashfs")
+	if client, d := r.image.current(); d != nil {
 		d.Leave(client)
 	}
-	err := os.Remove(a.imageFile())
+	err := os.Remove(r.image.fileName())
 	if errors.Is(err, fs.ErrNotExist) { // its directory is detached
 		err = nil
 	}
-	return errors.Join(err, a.image.file.Truncate(0))
+	return errors.Join(err, r.image.file.Truncate(0))
 }
 
 // How long a node seeds an image that it has unpacked. If it stopped at once, the origin would send the image again to

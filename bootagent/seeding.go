@@ -7,23 +7,30 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/netip"
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/swarm/download"
+	"github.com/samara-hpc/samara/seeder"
 )
 
 // seeding holds the cluster's settings for seeding and applies them to a booted node: the upload limit, the file and the
 // command that pause it, and how long it seeds. Its methods may be called from any goroutine.
 type seeding struct {
-	log      *slog.Logger
-	timeline *timeline
-	changed  chan struct{} // has a value after the settings changed
+	log         *slog.Logger
+	timeline    *timeline
+	program     *program
+	swarm       func() (*seeder.Client, *download.Download)
+	isRebooting func() bool
+	changed     chan struct{} // has a value after the settings changed
 
 	mu       sync.Mutex
 	settings seedingSettings
@@ -42,9 +49,15 @@ type pauseState struct {
 	ended  bool // for good, unless the settings change
 }
 
-func newSeeding(log *slog.Logger, t *timeline) *seeding {
-	return &seeding{log: log, timeline: t, changed: make(chan struct{}, 1)}
+func (s *seeding) addTo(r *fleet.Report) {
+	paused := s.paused()
+	r.Swarm.Paused, r.Swarm.Ended = paused.reason, paused.ended
+	if s.canSendAgent() && !s.isRebooting() {
+		r.Swarm.Agent = s.program.digest
+	}
 }
+
+func (s *seeding) apply(_ context.Context, r response) { s.set(r.Seeding, r.SeedAfterBoot) }
 
 // set replaces the settings.
 func (s *seeding) set(limits fleet.Seeding, afterBoot fleet.SeedAfterBoot) {
@@ -92,23 +105,46 @@ func (s *seeding) canSendAgent() bool {
 	return s.pause.reason == "" && (s.settings.NodeUpload == 0 || s.settings.NodeUpload >= minAgentUpload)
 }
 
-// refusals decides when a refused peer makes the node ask for a new allowlist, since the peer may be a node that was
-// just added. Its zero value is ready for use, from any goroutine.
-type refusals struct {
+// An admission decides who may take part in the swarm. A refused peer makes it ask for a new allowlist, since the peer
+// may be a node that was just added. Its methods may be called from any goroutine.
+type admission struct {
+	timeline      *timeline
+	allowlist     atomic.Pointer[fleet.Allowlist] // is the one that a controller sent last; never nil
+	peerConnected chan struct{}                   // has a value after a peer was admitted
+
 	mu        sync.Mutex
 	asked     time.Time
-	allowlist string // the ID of the list that the node had then
+	askedWith string // is the ID of the list that the node had then
+}
+
+func (ad *admission) addTo(r *fleet.Report) { r.Swarm.Allowlist = ad.allowlist.Load().ID }
+
+func (ad *admission) apply(_ context.Context, r response) {
+	if r.Allowlist != nil {
+		ad.allowlist.Store(r.Allowlist)
+	}
+}
+
+// allowPeer reports whether an address may take part in the swarm. If so, a transfer is about to begin.
+func (ad *admission) allowPeer(peer netip.Addr) bool {
+	allowed := ad.allowlist.Load().Contains(peer)
+	if allowed {
+		retry.Wake(ad.peerConnected)
+	} else if ad.callsForUpdate(ad.allowlist.Load().ID, time.Now()) {
+		ad.timeline.notifyNow() // the answer to a report has the present allowlist
+	}
+	return allowed
 }
 
 // callsForUpdate reports whether the node should ask now, after an allowlist has refused a peer. While the list stays
 // the same it asks only once in maxReportInterval, so that strangers cannot flood the controllers through the nodes.
-func (r *refusals) callsForUpdate(allowlist string, now time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if allowlist == r.allowlist && now.Sub(r.asked) < maxReportInterval {
+func (ad *admission) callsForUpdate(allowlist string, now time.Time) bool {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	if allowlist == ad.askedWith && now.Sub(ad.asked) < maxReportInterval {
 		return false
 	}
-	r.asked, r.allowlist = now, allowlist
+	ad.asked, ad.askedWith = now, allowlist
 	return true
 }
 
@@ -130,9 +166,14 @@ type pauseChecker interface {
 	commandSucceeds(ctx context.Context, command string) (bool, error)
 }
 
-// run applies the settings to a client until ctx ends. It begins when the node has booted, and wakes up only for what the
-// settings require.
-func (s *seeding) run(ctx context.Context, client swarmClient, checks pauseChecker) {
+func (s *seeding) run(ctx context.Context) {
+	client, _ := s.swarm()
+	s.follow(ctx, client, &nodeChecks{})
+}
+
+// follow applies the settings to a client until ctx ends. It begins when the node has booted, and wakes up only for
+// what the settings require.
+func (s *seeding) follow(ctx context.Context, client swarmClient, checks pauseChecker) {
 	booted := time.Now()
 	for ctx.Err() == nil {
 		s.mu.Lock()
@@ -144,7 +185,7 @@ func (s *seeding) run(ctx context.Context, client swarmClient, checks pauseCheck
 			s.checkPause(ctx, client, checks, settings.Seeding, left)
 			continue
 		}
-		s.apply(client, pauseState{reason, true}, nil)
+		s.setPause(client, pauseState{reason, true}, nil)
 		select {
 		case <-ctx.Done():
 		case <-s.changed:
@@ -181,7 +222,7 @@ func (s *seeding) checkPause(ctx context.Context, client swarmClient, checks pau
 	byFile, fileErr := checkPauseFile(ctx, checks, c.PauseFile)
 	byCommand, commandErr := checkPauseCommand(ctx, checks, c.PauseCommand)
 	for ctx.Err() == nil {
-		s.apply(client, pauseState{reason: cmp.Or(byFile, byCommand)}, cmp.Or(fileErr, commandErr))
+		s.setPause(client, pauseState{reason: cmp.Or(byFile, byCommand)}, cmp.Or(fileErr, commandErr))
 		select {
 		case <-ctx.Done():
 		case <-s.changed:
@@ -231,8 +272,8 @@ func checkPauseCommand(ctx context.Context, checks pauseChecker, command string)
 	return "", nil
 }
 
-// apply pauses or resumes seeding. It logs and reports changes only, also of err, a failed check.
-func (s *seeding) apply(client swarmClient, to pauseState, err error) {
+// setPause pauses or resumes seeding. It logs and reports changes only, also of err, a failed check.
+func (s *seeding) setPause(client swarmClient, to pauseState, err error) {
 	s.mu.Lock()
 	changed := s.pause != to
 	s.pause = to

@@ -45,9 +45,9 @@ func (n *fakeNode) commandSucceeds(context.Context, string) (bool, error) {
 // runSeeding runs a seeding in a bubble until stop is called.
 func runSeeding(n *fakeNode) (s *seeding, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s = newSeeding(quietLog(), newTimeline())
+	s = &testAgent(quietLog(), "").seeding
 	var running sync.WaitGroup
-	running.Go(func() { s.run(ctx, n, n) })
+	running.Go(func() { s.follow(ctx, n, n) })
 	synctest.Wait()
 	return s, func() { cancel(); running.Wait() }
 }
@@ -141,7 +141,7 @@ func TestSeedAfterBootLimitsSeeding(t *testing.T) {
 		want("when it is to go on", "", true, false)
 		s.set(seeding, fleet.SeedNever)
 		want("when it never was to", "seed_after_boot is never", true, false, true)
-		if failure := s.timeline.report("b", fleet.SwarmReport{}).Failure; failure != "" {
+		if failure := reportOf(s.timeline.addTo).Failure; failure != "" {
 			t.Errorf("it reports failure %q", failure)
 		}
 	})
@@ -160,7 +160,7 @@ func TestFailedPauseCheckIsReportedOnce(t *testing.T) {
 		defer stop()
 		s.set(fleet.Seeding{PauseCommand: "pgerp solver"}, "")
 		synctest.Wait()
-		failure := s.timeline.report("b", fleet.SwarmReport{}).Failure
+		failure := reportOf(s.timeline.addTo).Failure
 		if !strings.Contains(failure, `pause command "pgerp solver": exit status 127`) || len(h.pauses) > 0 {
 			t.Errorf("reported %q, calls %v", failure, h.pauses)
 		}
@@ -175,7 +175,7 @@ func TestFailedPauseCheckIsReportedOnce(t *testing.T) {
 		right.Store(true)
 		time.Sleep(pauseCommandInterval)
 		synctest.Wait()
-		if failure := s.timeline.report("b", fleet.SwarmReport{}).Failure; failure != "" {
+		if failure := reportOf(s.timeline.addTo).Failure; failure != "" {
 			t.Errorf("after it was put right: %q", failure)
 		}
 	})

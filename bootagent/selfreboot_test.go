@@ -26,10 +26,10 @@ func TestOnlyAJobThatStartsTheMachineAgainIsAReboot(t *testing.T) {
 
 func TestARebootByACommandIsReportedAtOnce(t *testing.T) {
 	n := newWatchedNode(t)
-	n.faults.machine.systemctl = func(context.Context, ...string) (string, error) {
+	n.machine.systemctl = func(context.Context, ...string) (string, error) {
 		return "412 reboot.target start waiting", nil
 	}
-	n.goroutines.Go(func() { n.watchForReboot(n.ctx) })
+	n.goroutines.Go(func() { n.reboots.watch(n.ctx) })
 	for { // until the watch has begun
 		n.write("run/.new", "System is going down.")
 		noError(t, os.Rename(filepath.Join(n.dir, "run/.new"), filepath.Join(n.dir, "run/nologin")))

@@ -36,8 +36,8 @@ type policy struct {
 // startSELinux gives the new root its policy and labels. DESIGN.md explains why the image's init cannot do that.
 func (a *agent) startSELinux(ctx context.Context) error {
 	_, err := os.Stat(host.SELinuxDir)
-	p, err := choosePolicy(a.files.root, a.root, err == nil, cmdline.Split(sysfs.Text("/proc/cmdline")))
-	softReboot := a.root == host.NextRoot
+	p, err := choosePolicy(a.files.root, a.newRoot, err == nil, cmdline.Split(sysfs.Text("/proc/cmdline")))
+	softReboot := a.newRoot == host.NextRoot
 	if softReboot && p != a.policy { // the running root would have to live with it
 		return errors.New("the next image has another policy or mode")
 	}
@@ -61,10 +61,10 @@ func (a *agent) startSELinux(ctx context.Context) error {
 
 // activate loads a policy, labels what lies over the image, and enforces the policy if that is wanted.
 func (a *agent) activate(ctx context.Context, p policy) error {
-	if err := loadPolicy(ctx, a.root, p.loader); err != nil {
+	if err := loadPolicy(ctx, a.newRoot, p.loader); err != nil {
 		return fmt.Errorf("load the policy %s: %w; install it in the image again", p.config.Type, err)
 	}
-	if err := a.files.root.Label(p.config, disksetup.MountPoints(a.disks.volumes, a.root)...); err != nil {
+	if err := a.files.root.Label(p.config, disksetup.MountPoints(a.disks.volumes, a.newRoot)...); err != nil {
 		return fmt.Errorf("%w; correct the rule for it in %s*", err, p.config.ContextsFile())
 	}
 	if p.enforces && !mayConnect() {
@@ -155,7 +155,8 @@ func mayConnect() bool {
 		return true
 	}
 	defer f.Close() //nolint:errcheck // it stores nothing
-	_, err = fmt.Fprintf(f, "%s system_u:object_r:unreserved_port_t:s0 %s", host.LabelOf("self"), sysfs.Text(class, "index"))
+	_, err = fmt.Fprintf(f, "%s system_u:object_r:unreserved_port_t:s0 %s",
+		host.LabelOf("self"), sysfs.Text(class, "index"))
 	var allowed, flags, other uint32
 	if err == nil {
 		_, err = fmt.Fscanf(f, "%x %x %x %x %d %x", &allowed, &other, &other, &other, &other, &flags)

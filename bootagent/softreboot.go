@@ -44,7 +44,7 @@ func hasSoftReboot(dir string) bool {
 }
 
 // hasLegacySystemd reports whether the running init is a systemd without soft reboots of its own.
-func (a *agent) hasLegacySystemd() bool { return a.faults.machine.hasSystemd() && !hasSoftReboot("/") }
+func (m *machine) hasLegacySystemd() bool { return m.hasSystemd() && !hasSoftReboot("/") }
 
 // checkSoftReboot returns why the kernel that runs, with its release and command line, cannot serve the next boot.
 func checkSoftReboot(release, line string, next fleet.NextBoot) error {
@@ -67,9 +67,9 @@ func nodeArgs(line string) []string {
 
 // newSuccessor returns the agent for a soft reboot, or why the node needs another kind.
 func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
-	legacy := a.hasLegacySystemd()
+	legacy := a.machine.hasLegacySystemd()
 	switch {
-	case !a.faults.machine.hasSystemd():
+	case !a.machine.hasSystemd():
 		return nil, errors.New("the running init is not systemd")
 	case legacy && !next.LegacySoftReboot:
 		return nil, errors.New("the running init is not systemd 254 or later, and legacy_soft_reboot is not set")
@@ -88,19 +88,20 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	if line.Subnet.Addr().Is6() != a.cmdline.Subnet.Addr().Is6() {
 		return nil, errors.New("the next boot is over the other version of IP")
 	}
-	s := newAgent(a.log, a.dir)
-	s.ownsMachine, s.root, s.cmdline, s.program = true, host.NextRoot, line, a.program
+	s := newAgent(a.log, a.dir, host.NextRoot)
+	s.machine.owned, s.cmdline, s.program = true, line, a.program
 	s.setInterface(a.iface)
 	s.policy = a.policy
 	if legacy {
 		s.pivot = &pivot.Reboot{Log: a.log, Program: a.program.file}
 	}
-	s.runningLayout, s.image.disk = a.manifest.Disks, a.rootDiskForSuccessor()
+	s.runningLayout, s.image.disk = a.manifest.Disks, a.image.rootDiskForSuccessor()
 	if err := s.disks.inherit(&a.disks); err != nil {
 		return nil, err
 	}
-	s.clock.setTime(a.clock.now())
-	s.previous, s.client = a.client, s.newClient(line.Controllers, line.Pin)
+	s.session.clock.setTime(a.session.clock.now())
+	s.previous = a.session.client
+	s.session.trust(line.Controllers, line.Pin)
 	return s, nil
 }
 
@@ -116,7 +117,7 @@ func (a *agent) softReboot(ctx context.Context) error {
 		a.mountSteps(),
 		[]step.Step{{Name: "restart user space", Phase: fleet.PhaseSwitched, Timeout: 10 * time.Minute, Do: a.restartUserSpace}},
 	) {
-		if err := a.runner().Attempt(ctx, s); err != nil {
+		if err := a.runner.Attempt(ctx, s); err != nil {
 			a.log.Warn("soft reboot failed at: "+s.Name, "err", err)
 			a.rebootNode(ctx, "")
 			return fmt.Errorf("%s: %w", s.Name, err)
@@ -124,7 +125,7 @@ func (a *agent) softReboot(ctx context.Context) error {
 	}
 	if a.pivot != nil {
 		isUp := func() bool { return a.timeline.hasReached(fleet.PhaseBooted) }
-		a.goroutines.Go(func() { a.pivot.GuardInit(ctx, isUp, a.rebootByFirmware) })
+		a.goroutines.Go(func() { a.pivot.GuardInit(ctx, isUp, a.reboots.byFirmware) })
 	}
 	return nil
 }
@@ -143,7 +144,7 @@ func (a *agent) compareSettings(context.Context) (string, error) {
 // detachDir empties the agent's directory for the next boot. A root keeps its layers although they are detached, and frees their memory when
 // its last process has ended.
 func (a *agent) detachDir() error {
-	for _, file := range []string{a.healthyFile, a.enrollmentFile()} {
+	for _, file := range []string{a.checker.healthyFile, a.enrollmentFile()} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -153,7 +154,7 @@ func (a *agent) detachDir() error {
 
 // checkNextRoot returns why a soft reboot cannot start the root that the agent has mounted.
 func (a *agent) checkNextRoot() error {
-	next := rootpath.FS(a.root)
+	next := rootpath.FS(a.newRoot)
 	// An overlay may have replaced what the controller has checked.
 	if err := softreboot.CheckInit(next, a.pivot != nil); err != nil {
 		return err
@@ -170,7 +171,7 @@ func (a *agent) restartUserSpace(ctx context.Context) (string, error) {
 	if err := a.checkNextRoot(); err != nil {
 		return "", err
 	}
-	root, err := os.Open(a.root)
+	root, err := os.Open(a.newRoot)
 	if err != nil {
 		return "", err
 	}

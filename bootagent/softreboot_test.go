@@ -34,7 +34,7 @@ func TestSoftRebootNeedsTheSameDisksAndInit(t *testing.T) {
 		"another init":      {fleet.Manifest{Disks: running(), Init: "/bin/sh"}, false},
 		"a wipe":            {fleet.Manifest{Disks: running(), Wipe: &fleet.WipeOrder{}}, false},
 	} {
-		a := newAgent(quietLog(), t.TempDir())
+		a := testAgent(quietLog(), t.TempDir())
 		a.runningLayout, a.manifest = running(), tc.next
 		if _, err := a.compareSettings(t.Context()); (err == nil) != tc.soft {
 			t.Errorf("%s: got %v", name, err)

@@ -114,6 +114,9 @@ const (
 	maxNamedUnits    = 8                     // in a report or a line of the log
 )
 
+// systemctlBackoff is the delay between questions to systemd.
+var systemctlBackoff = retry.Backoff{Base: time.Second, Max: 10 * time.Second}
+
 // waitBooted waits until systemd reports that the system is up, also if units failed, and returns its state. An image with
 // another init counts as up once that has started.
 func (a *agent) waitBooted(ctx context.Context) (string, error) {

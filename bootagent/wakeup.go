@@ -2,32 +2,42 @@ package bootagent
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-// listenForWakeUps does what controllers ask for: it answers a probe, triggers a report, or has runReporter reboot the
+// A wakeUpListener receives the datagrams of controllers.
+type wakeUpListener struct {
+	log           *slog.Logger
+	timeline      *timeline
+	manifest      *fleet.Manifest
+	machine       *machine
+	requestReboot func()
+
+	answersProbes atomic.Bool // is set once the port is open
+}
+
+func (l *wakeUpListener) addTo(r *fleet.Report) { r.AnswersProbes = l.answersProbes.Load() }
+
+// listen does what controllers ask for: it answers a probe, triggers a report, or has runReporter reboot the
 // node. Without such requests the node reports at intervals.
-func (a *agent) listenForWakeUps(ctx context.Context) {
-	select {
-	case <-a.enrolled:
-	case <-ctx.Done():
-		return
-	}
-	at := net.UDPAddrFromAddrPort(netip.AddrPortFrom(a.manifest.Address.Addr(), a.manifest.SwarmPort))
+func (l *wakeUpListener) listen(ctx context.Context) {
+	at := net.UDPAddrFromAddrPort(netip.AddrPortFrom(l.manifest.Address.Addr(), l.manifest.SwarmPort))
 	conn, err := net.ListenUDP("udp", at)
 	if err != nil {
-		a.log.Warn("cannot listen for requests to report, reporting at intervals", "err", err)
+		l.log.Warn("cannot listen for requests to report, reporting at intervals", "err", err)
 		return
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	defer conn.Close()
-	a.answersProbes.Store(true)
+	l.answersProbes.Store(true)
 	var recent recentWakeUps
 	for buffer := make([]byte, 64); ; {
 		n, from, err := conn.ReadFromUDPAddrPort(buffer)
@@ -38,18 +48,18 @@ func (a *agent) listenForWakeUps(ctx context.Context) {
 			_ = retry.Sleep(ctx, reportDelay)
 			continue
 		}
-		if answer := fleet.AnswerProbe(a.manifest.WakeKey, buffer[:n]); answer != nil {
+		if answer := fleet.AnswerProbe(l.manifest.WakeKey, buffer[:n]); answer != nil {
 			_, _ = conn.WriteToUDPAddrPort(answer, from) // the controller asks again
 			continue
 		}
-		switch recent.read(a.manifest.WakeKey, buffer[:n]) {
+		switch recent.read(l.manifest.WakeKey, buffer[:n]) {
 		case fleet.WakeUpReboot:
-			if a.ownsMachine {
-				a.requestReboot()
-				a.timeline.notify()
+			if l.machine.owned {
+				l.requestReboot()
+				l.timeline.notify()
 			}
 		case fleet.WakeUpReport:
-			a.timeline.notify()
+			l.timeline.notify()
 		}
 	}
 }

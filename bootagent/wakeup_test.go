@@ -12,7 +12,7 @@ import (
 )
 
 func TestControllersWakeTheAgent(t *testing.T) {
-	a := newAgent(quietLog(), t.TempDir())
+	a := testAgent(quietLog(), t.TempDir())
 	free, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
@@ -26,12 +26,11 @@ func TestControllersWakeTheAgent(t *testing.T) {
 	_ = free.Close()
 	key := fleet.Cluster{IDKey: []byte("key")}.WakeKey("n1", "b1")
 	a.manifest = fleet.Manifest{Address: netip.MustParsePrefix("127.0.0.1/8"), SwarmPort: uint16(at.Port), WakeKey: key}
-	close(a.enrolled)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		a.listenForWakeUps(ctx)
+		a.wakeUps.listen(ctx)
 	}()
 	defer func() { cancel(); <-ended }()
 	woken := func(message []byte, wait time.Duration) bool {
@@ -72,7 +71,7 @@ func TestControllersWakeTheAgent(t *testing.T) {
 	_, _ = conn.Write(probe)
 	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	n, err := conn.Read(answer)
-	if err != nil || !bytes.Equal(answer[:n], fleet.AnswerProbe(key, probe)) || !a.answersProbes.Load() {
-		t.Errorf("a probe: got the answer %x, %v; reported as answered: %t", answer[:n], err, a.answersProbes.Load())
+	if err != nil || !bytes.Equal(answer[:n], fleet.AnswerProbe(key, probe)) || !a.wakeUps.answersProbes.Load() {
+		t.Errorf("a probe: got the answer %x, %v; reported as answered: %t", answer[:n], err, a.wakeUps.answersProbes.Load())
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -21,7 +22,11 @@ const wipeReportInterval = 5 * time.Second
 
 // wiping is what this boot does about the wipe in its manifest. Its methods may be called from any goroutine.
 type wiping struct {
-	erase func(context.Context, []erase.Device, erase.Progress) (string, error) // erase.Drive, or a test's
+	log      *slog.Logger
+	timeline *timeline
+	manifest *fleet.Manifest
+	clock    *clock
+	erase    func(context.Context, []erase.Device, erase.Progress) (string, error) // erase.Drive, or a test's
 
 	mu       sync.Mutex
 	state    fleet.WipeReport  // zero until the boot has begun with an order
@@ -38,6 +43,8 @@ func (w *wiping) report() *fleet.WipeReport {
 	}
 	return new(w.state)
 }
+
+func (w *wiping) addTo(r *fleet.Report) { r.Wipe = w.report() }
 
 func (w *wiping) begin(order, postponed string) {
 	w.mu.Lock()
@@ -66,8 +73,8 @@ func (w *wiping) end(r fleet.WipeResult) {
 
 // wipeDisks carries out the wipe in the manifest, if there is one, and reports whether it wrote to a disk. It takes as
 // long as the slowest disk. After an error the node must not use its disks.
-func (a *agent) wipeDisks(ctx context.Context, found fleet.DiskInventory) (changed bool, err error) {
-	order := a.manifest.Wipe
+func (w *wiping) wipeDisks(ctx context.Context, found fleet.DiskInventory) (changed bool, err error) {
+	order := w.manifest.Wipe
 	switch {
 	case order == nil:
 		return false, nil
@@ -75,15 +82,15 @@ func (a *agent) wipeDisks(ctx context.Context, found fleet.DiskInventory) (chang
 		return false, wipeFailure(order.Failure)
 	}
 	plan := wipeorder.NewPlan(*order, found)
-	a.wiping.begin(order.ID, plan.Postponed)
+	w.begin(order.ID, plan.Postponed)
 	if plan.Postponed != "" {
 		return false, errors.New("wipe postponed: " + plan.Postponed)
 	}
-	note := a.timeline.annotator(fleet.PhaseManifest)
+	note := w.timeline.annotator(fleet.PhaseManifest)
 	var drives sync.WaitGroup
 	for i, drive := range plan.Erase {
 		drives.Go(func() {
-			plan.Result.Disks[i] = a.eraseDrive(ctx, order.ID, drive, note)
+			plan.Result.Disks[i] = w.eraseDrive(ctx, order.ID, drive, note)
 			plan.Result.Disks[i].Serial = order.Disks[i].Serial // the order may name the drive by its WWID
 		})
 	}
@@ -91,8 +98,8 @@ func (a *agent) wipeDisks(ctx context.Context, found fleet.DiskInventory) (chang
 	if ctx.Err() != nil { // the order stays pending
 		return true, ctx.Err()
 	}
-	plan.Result.At = a.clock.now().UTC()
-	a.wiping.end(plan.Result)
+	plan.Result.At = w.clock.now().UTC()
+	w.end(plan.Result)
 	if failure := plan.Result.Failure(); failure != "" {
 		note("wipe failed")
 		return len(plan.Erase) > 0, wipeFailure(failure)
@@ -128,26 +135,26 @@ func checkMarkers(order *fleet.WipeOrder, found fleet.DiskInventory, plan diskpl
 func wipeFailure(reason string) error { return errors.New("wipe failed: " + reason) }
 
 // eraseDrive erases a drive for an order. note gets the progress.
-func (a *agent) eraseDrive(ctx context.Context, order string, d wipeorder.Drive, note func(string)) fleet.ErasedDisk {
+func (w *wiping) eraseDrive(ctx context.Context, order string, d wipeorder.Drive, note func(string)) fleet.ErasedDisk {
 	var devices []erase.Device
 	for _, device := range d {
 		devices = append(devices, erase.Device{
 			Path: "/dev/" + device.Name,
 			GUID: wipeorder.Marker(order, device),
-			Warn: func(err error) { a.log.Warn("an erase method failed", "disk", device.Name, "err", err) },
+			Warn: func(err error) { w.log.Warn("an erase method failed", "disk", device.Name, "err", err) },
 		})
 	}
-	a.log.Info("erasing disk", "disk", d.Names(), "serial", d.Serial())
+	w.log.Info("erasing disk", "disk", d.Names(), "serial", d.Serial())
 	began := time.Now()
-	method, err := a.wiping.erase(ctx, devices, func(step string, percent int) {
-		if steps := a.wiping.advance(d.Names(), step, percent); steps != "" {
+	method, err := w.erase(ctx, devices, func(step string, percent int) {
+		if steps := w.advance(d.Names(), step, percent); steps != "" {
 			note("wiping disks: " + steps)
 		}
 	})
 	if err != nil {
 		return fleet.ErasedDisk{Serial: d.Serial(), Failure: err.Error()}
 	}
-	a.log.Info("disk erased", "disk", d.Names(), "serial", d.Serial(), "method", method)
+	w.log.Info("disk erased", "disk", d.Names(), "serial", d.Serial(), "method", method)
 	return fleet.ErasedDisk{Serial: d.Serial(), Method: method, Seconds: int64(time.Since(began).Seconds())}
 }
 

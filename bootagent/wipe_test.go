@@ -16,7 +16,7 @@ import (
 )
 
 func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {
-	a := newAgent(slog.New(slog.DiscardHandler), t.TempDir())
+	a := testAgent(slog.New(slog.DiscardHandler), t.TempDir())
 	a.timeline.reach(fleet.PhaseManifest, "n1")
 	a.manifest.Wipe = &fleet.WipeOrder{ID: "w1", Current: true, Disks: []fleet.WipeDisk{{Serial: "A"}, {Serial: "B"}}}
 	var begun sync.WaitGroup
@@ -33,7 +33,7 @@ func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {
 		}
 		return "nvme-format", nil
 	}
-	changed, err := a.wipeDisks(t.Context(), fleet.DiskInventory{Disks: []fleet.FoundDisk{
+	changed, err := a.wiping.wipeDisks(t.Context(), fleet.DiskInventory{Disks: []fleet.FoundDisk{
 		{Name: "nvme0n1", Serial: "A"}, {Name: "nvme0n2", Serial: "A"}, {Name: "sda", Serial: "B"}, {Name: "sdb"},
 	}})
 	result := a.report().Wipe.Result
@@ -49,10 +49,10 @@ func TestNodeDoesNotUseItsDisksUnlessItsWipeSucceeds(t *testing.T) {
 		"wipe postponed: disk A has": {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "A", Fingerprint: "other"}}},
 		"wipe failed: disk B: the":   {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "B"}}, Current: true},
 	} {
-		a := newAgent(slog.New(slog.DiscardHandler), t.TempDir())
+		a := testAgent(slog.New(slog.DiscardHandler), t.TempDir())
 		a.manifest.Wipe, a.wiping.erase = &order, nil
 		found := fleet.DiskInventory{Disks: []fleet.FoundDisk{{Name: "sda", Serial: "A"}}}
-		if changed, err := a.wipeDisks(t.Context(), found); changed || !strings.HasPrefix(fmt.Sprint(err), want) {
+		if changed, err := a.wiping.wipeDisks(t.Context(), found); changed || !strings.HasPrefix(fmt.Sprint(err), want) {
 			t.Errorf("got %t, %v; want %q", changed, err, want)
 		}
 	}

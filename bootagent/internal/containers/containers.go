@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -258,8 +257,7 @@ func readSiteMounts(root string, layout fleet.DiskLayout) siteMounts {
 	all := siteMounts{}
 	for _, dir := range []string{"usr/lib/systemd/system", "etc/systemd/system"} {
 		for _, pattern := range []string{"*/*mount", "*mount"} {
-			files, _ := filepath.Glob(path.Join(root, dir, pattern)) // the patterns are valid
-			for _, file := range files {
+			for _, file := range sysfs.Glob(root, dir, pattern) {
 				// Enterprise Linux has this unit, but does not enable it.
 				if file != path.Join(root, "usr/lib/systemd/system/tmp.mount") {
 					target, _ := os.Readlink(file)

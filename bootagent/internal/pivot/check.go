@@ -54,8 +54,7 @@ func findLeftovers(root string) error {
 		err = errors.Join(err, fmt.Errorf("the swap area %s is still in use", swap))
 	}
 	// udev makes no links for such a device once its database in /run is gone.
-	mapped, _ := filepath.Glob(path.Join(root, "sys/block/dm-*")) // the pattern is valid
-	for _, dir := range mapped {
+	for _, dir := range sysfs.Glob(root, "sys/block/dm-*") {
 		err = errors.Join(err, fmt.Errorf("the device /dev/mapper/%s is still there", sysfs.Text(dir, "dm/name")))
 	}
 	return err
