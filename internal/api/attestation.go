@@ -219,5 +219,5 @@ func rollbackTPMWarnings(state fleet.State, rev fleet.Revision) (warnings []stri
 
 // Attestations returns the trust in the selected nodes, or in all for "".
 func (c *Client) Attestations(ctx context.Context, selection string) ([]Trust, error) {
-	return listAttestations.Query(ctx, c, selecting(selection))
+	return listAttestations.Query(ctx, c, params{selectParam: selection}.query())
 }

@@ -6,8 +6,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
+	"reflect"
 	"strings"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -74,6 +77,30 @@ func (e Endpoint[Req, Res]) Query(ctx context.Context, c *Client, query url.Valu
 	return answer, err
 }
 
+// params are the values of query parameters.
+type params map[Parameter]any
+
+// query returns p without its zero values, which stand for absent parameters.
+func (p params) query() url.Values {
+	q := url.Values{}
+	for param, value := range p {
+		if reflect.ValueOf(value).IsZero() {
+			continue
+		}
+		switch v := value.(type) {
+		case bool:
+			q.Set(param.Name, "1")
+		case []string:
+			q[param.Name] = v
+		case time.Time:
+			q.Set(param.Name, v.Format(time.RFC3339Nano))
+		default:
+			q.Set(param.Name, fmt.Sprint(v))
+		}
+	}
+	return q
+}
+
 // ChangeOptions are the options of a change. The zero value makes it without a message.
 type ChangeOptions struct {
 	DryRun    bool              // return what would change, and change nothing
@@ -87,41 +114,18 @@ type ChangeOptions struct {
 	// Manager is the part of Samara for which a Patch is made, so that an apply keeps its values.
 	Manager string
 
-	force   bool
-	path    string
-	nodes   string
-	subject string
+	more params // the parameters that only this route has
 }
 
 func (o ChangeOptions) query() url.Values {
-	q := url.Values{}
-	if o.DryRun {
-		q.Set(dryRunParam.Name, "1")
-	}
-	if o.force {
-		q.Set(forceParam.Name, "1")
-	}
-	if o.path != "" {
-		q.Set(pathParam.Name, o.path)
-	}
-	if o.nodes != "" {
-		q.Set(selectParam.Name, o.nodes)
-	}
-	if o.subject != "" {
-		q.Set(subjectParam.Name, o.subject)
-	}
-	if o.Prune {
-		q.Set(pruneParam.Name, "1")
-	}
-	for _, field := range o.Overwrite {
-		q.Add(overwriteParam.Name, field)
-	}
-	if o.Manager != "" {
-		q.Set(managerParam.Name, o.Manager)
-	}
-	if o.Message != "" {
-		q.Set(whyParam.Name, o.Message)
-	}
+	q := params{
+		dryRunParam:    o.DryRun,
+		pruneParam:     o.Prune,
+		overwriteParam: o.Overwrite,
+		managerParam:   o.Manager,
+		whyParam:       o.Message,
+	}.query()
+	maps.Copy(q, o.more.query())
 	for _, c := range o.If {
 		q.Add(ifParam.Name, c.String())
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"strconv"
 
@@ -284,11 +283,7 @@ func (r *Request) maskPasswords(e fleet.Edit) fleet.Edit {
 
 // Configuration returns the whole configuration as of a revision that the history still has; 0 is now.
 func (c *Client) Configuration(ctx context.Context, rev fleet.Revision) (Configuration, error) {
-	query := url.Values{}
-	if rev != 0 {
-		query.Set(revisionParam.Name, formatRevision(rev))
-	}
-	return getConfig.Query(ctx, c, query)
+	return getConfig.Query(ctx, c, params{revisionParam: rev}.query())
 }
 
 // Edit puts and deletes whole objects of the configuration, all or none.

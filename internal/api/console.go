@@ -51,19 +51,13 @@ type ConsoleQuery struct {
 }
 
 func (q ConsoleQuery) values() url.Values {
-	v := linesParam.Is(strconv.Itoa(q.Lines))
-	for name, set := range map[string]bool{followParam.Name: q.Follow, ownParam.Name: q.Own} {
-		if set {
-			v.Set(name, "1")
-		}
-	}
-	if q.After != (ConsoleCursor{}) {
-		v.Set(AfterParam.Name, q.After.String())
-	}
-	if q.Session != "" {
-		v.Set(sessionParam.Name, q.Session)
-	}
-	return v
+	return params{
+		linesParam:   strconv.Itoa(q.Lines),
+		followParam:  q.Follow,
+		ownParam:     q.Own,
+		AfterParam:   q.After,
+		sessionParam: q.Session,
+	}.query()
 }
 
 // maxConsoleLines bounds ConsoleQuery.Lines.

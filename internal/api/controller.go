@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -276,7 +275,7 @@ func (c *Client) AddToken(ctx context.Context, life time.Duration, o ChangeOptio
 
 // RemoveController removes a controller from the cluster; with force, even if that costs the quorum or blobs.
 func (c *Client) RemoveController(ctx context.Context, id string, force bool, o ChangeOptions) (Change, error) {
-	o.force = force
+	o.more = params{forceParam: force}
 	return removeController.Send(ctx, c, None{}, o, id)
 }
 
@@ -296,10 +295,7 @@ func Join(ctx context.Context, address, pin string, r JoinRequest) (JoinAnswer, 
 
 // Backup writes a backup to w: the state, and with blobs the images too. A backup that is torn lacks its end mark.
 func (c *Client) Backup(ctx context.Context, w io.Writer, blobs bool) error {
-	query := url.Values{}
-	if blobs {
-		query.Set(BlobsParam.Name, "1")
-	}
+	query := params{BlobsParam: blobs}.query()
 	resp, err := c.Do(ctx, newRequest(GetBackup, None{}, query))
 	if err != nil {
 		return err

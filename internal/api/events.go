@@ -235,21 +235,15 @@ type EventQuery struct {
 }
 
 func (q EventQuery) values() url.Values {
-	v := url.Values{userParam.Name: q.Users, kindParam.Name: q.Kinds}
-	for name, text := range map[string]string{selectParam.Name: q.Nodes, pageParam.Name: q.Page} {
-		if text != "" {
-			v.Set(name, text)
-		}
-	}
-	for name, t := range map[string]time.Time{sinceParam.Name: q.Since, untilParam.Name: q.Until} {
-		if !t.IsZero() {
-			v.Set(name, t.UTC().Format(time.RFC3339Nano))
-		}
-	}
-	if q.Limit != 0 {
-		v.Set(limitParam.Name, strconv.Itoa(q.Limit))
-	}
-	return v
+	return params{
+		selectParam: q.Nodes,
+		userParam:   q.Users,
+		kindParam:   q.Kinds,
+		sinceParam:  q.Since.UTC(),
+		untilParam:  q.Until.UTC(),
+		limitParam:  q.Limit,
+		pageParam:   q.Page,
+	}.query()
 }
 
 // Events returns a page of events, the latest first.
@@ -324,5 +318,5 @@ func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offe
 
 // Offenders ranks the machines of a selection of nodes, or with "" those of all nodes.
 func (c *Client) Offenders(ctx context.Context, selection string) (offenders.Ranking, error) {
-	return listOffenders.Query(ctx, c, selecting(selection))
+	return listOffenders.Query(ctx, c, params{selectParam: selection}.query())
 }

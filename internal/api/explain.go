@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"slices"
-	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor"
@@ -93,9 +92,5 @@ func (h ExplainHandler) listProvenance(ctx context.Context, r *Request, _ None) 
 
 // ProvenanceAfter returns the same of the next ProvenancePage nodes after one, by name: fewer are the last ones.
 func (c *Client) ProvenanceAfter(ctx context.Context, name string) ([]NodeProvenance, error) {
-	query := limitParam.Is(strconv.Itoa(ProvenancePage))
-	if name != "" {
-		query.Set(AfterParam.Name, name)
-	}
-	return listProvenance.Query(ctx, c, query)
+	return listProvenance.Query(ctx, c, params{limitParam: ProvenancePage, AfterParam: name}.query())
 }

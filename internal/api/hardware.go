@@ -188,14 +188,12 @@ func (h HardwareHandler) copyBaseline(ctx context.Context, r *Request, q Baselin
 
 // Hardware returns the machines of the nodes in a selection, or of all if that is "".
 func (c *Client) Hardware(ctx context.Context, selection string, details ...string) ([]inventory.View, error) {
-	query := selecting(selection)
-	query[detailParam.Name] = details
-	return listHardware.Query(ctx, c, query)
+	return listHardware.Query(ctx, c, params{selectParam: selection, detailParam: details}.query())
 }
 
 // Outliers compares the machines of the nodes in a selection, or of all if that is "".
 func (c *Client) Outliers(ctx context.Context, selection string) (inventory.Outliers, error) {
-	return listOutliers.Query(ctx, c, selecting(selection))
+	return listOutliers.Query(ctx, c, params{selectParam: selection}.query())
 }
 
 // Readings returns the readings that another controller has taken after the Next of an earlier answer.

@@ -3,9 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -160,24 +158,10 @@ type HistoryQuery struct {
 
 // History returns changes, the latest first.
 func (c *Client) History(ctx context.Context, q HistoryQuery) ([]HistoryEntry, error) {
-	query := url.Values{}
-	if q.Before != 0 {
-		query.Set(beforeParam.Name, formatRevision(q.Before))
-	}
-	if q.Limit != 0 {
-		query.Set(limitParam.Name, strconv.Itoa(q.Limit))
-	}
-	if q.Object != "" {
-		query.Set(objectParam.Name, q.Object)
-	}
-	return listHistory.Query(ctx, c, query)
+	return listHistory.Query(ctx, c, params{beforeParam: q.Before, limitParam: q.Limit, objectParam: q.Object}.query())
 }
 
 // Compare returns how the configuration differs between two revisions; a to of 0 is now.
 func (c *Client) Compare(ctx context.Context, from, to fleet.Revision) (Comparison, error) {
-	query := fromParam.Is(formatRevision(from))
-	if to != 0 {
-		query.Set(toParam.Name, formatRevision(to))
-	}
-	return compareRevisions.Query(ctx, c, query)
+	return compareRevisions.Query(ctx, c, params{fromParam: formatRevision(from), toParam: to}.query())
 }

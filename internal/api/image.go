@@ -322,6 +322,6 @@ func (c *Client) ImageRoot(ctx context.Context, ref fleet.ImageRef, w io.Writer)
 // DeleteImage removes an image, or the version of it that ref names. Unless forced, the error is fleet.ErrInUse if nodes run
 // it or boot it next.
 func (c *Client) DeleteImage(ctx context.Context, ref fleet.ImageRef, force bool, o ChangeOptions) (Change, error) {
-	o.force = force
+	o.more = params{forceParam: force}
 	return deleteImage.Send(ctx, c, None{}, o, ref.String())
 }

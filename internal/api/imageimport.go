@@ -99,18 +99,14 @@ func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource
 			return made, err
 		}
 	}
-	query := ChangeOptions{Message: message}.query()
-	query.Set(sourceParam.Name, from.Name)
-	query.Set(sizeParam.Name, strconv.FormatInt(from.Size, 10))
-	if from.Firmware {
-		query.Set(firmwareParam.Name, "1")
-	}
-	if from.Compression != "" {
-		query.Set(compressionParam.Name, from.Compression)
-	}
-	if from.Stage {
-		query.Set(stageParam.Name, "1")
-	}
+	query := params{
+		whyParam:         message,
+		sourceParam:      from.Name,
+		sizeParam:        from.Size,
+		firmwareParam:    from.Firmware,
+		compressionParam: from.Compression,
+		stageParam:       from.Stage,
+	}.query()
 	r := newRequest(ImportImage, ImportRequest{}, query, image)
 	r.Header = http.Header{"Content-Type": {tarType}}
 	ctx, cancel := context.WithCancelCause(ctx)

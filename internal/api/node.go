@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
-	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
@@ -209,26 +208,14 @@ type NodeQuery struct {
 }
 
 func (q NodeQuery) values() url.Values {
-	v := url.Values{}
-	if !q.Unresolved {
-		v.Set(resolvedParam.Name, "1")
-	}
-	if q.Select != "" {
-		v.Set(selectParam.Name, q.Select)
-	}
-	if q.AllowEmpty {
-		v.Set(emptyParam.Name, "1")
-	}
-	if q.Brief {
-		v.Set(briefParam.Name, "1")
-	}
-	if q.After != "" {
-		v.Set(AfterParam.Name, q.After)
-	}
-	if q.Limit != 0 {
-		v.Set(limitParam.Name, strconv.Itoa(q.Limit))
-	}
-	return v
+	return params{
+		resolvedParam: !q.Unresolved,
+		selectParam:   q.Select,
+		emptyParam:    q.AllowEmpty,
+		briefParam:    q.Brief,
+		AfterParam:    q.After,
+		limitParam:    q.Limit,
+	}.query()
 }
 
 // Nodes returns all nodes, with the fields of their profiles, by name.

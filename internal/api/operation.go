@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -186,14 +185,10 @@ func (h OperationHandler) listBurnIns(_ context.Context, r *Request, _ None) ([]
 
 // Operations returns all rollouts and other operations, the latest first. With a name, it returns at most that one.
 func (c *Client) Operations(ctx context.Context, name string) ([]RolloutView, error) {
-	query := url.Values{}
-	if name != "" {
-		query.Set(nameParam.Name, name)
-	}
-	return listOperations.Query(ctx, c, query)
+	return listOperations.Query(ctx, c, params{nameParam: name}.query())
 }
 
 // BurnIns returns the burn-ins of the selected nodes, or with "" of all.
 func (c *Client) BurnIns(ctx context.Context, selection string) ([]rollout.BurnInView, error) {
-	return listBurnIns.Query(ctx, c, selecting(selection))
+	return listBurnIns.Query(ctx, c, params{selectParam: selection}.query())
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -149,10 +148,7 @@ func (h ProblemHandler) silenceOf(r *Request, code, subject, selection string, s
 
 // Problems returns the problems of one code, or with "" those of the status; with silenced, also the hidden ones.
 func (c *Client) Problems(ctx context.Context, code string, silenced bool) ([]Problem, error) {
-	query := url.Values{}
-	if code != "" {
-		query.Set(codeParam.Name, code)
-	}
+	query := params{codeParam: code}.query()
 	open, err := listProblems.Query(ctx, c, query)
 	if err != nil || !silenced {
 		return open, err
@@ -164,6 +160,6 @@ func (c *Client) Problems(ctx context.Context, code string, silenced bool) ([]Pr
 
 // Unsilence ends the silences of the code, subject and selection of r.
 func (c *Client) Unsilence(ctx context.Context, r SilenceRequest, o ChangeOptions) (SilenceChange, error) {
-	o.nodes, o.subject = r.Select, r.Subject
+	o.more = params{selectParam: r.Select, subjectParam: r.Subject}
 	return endSilence.Send(ctx, c, None{}, o, r.Code)
 }

@@ -257,18 +257,18 @@ func actionOf(existed, exists bool) string {
 
 // RestoreSecret restores the previous content of a secret file. The present content becomes the previous one.
 func (c *Client) RestoreSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
-	o.path = path
+	o.more = params{pathParam: path}
 	return restoreSecret.Send(ctx, c, None{}, o)
 }
 
 // ForgetSecret removes the previous content of a secret file.
 func (c *Client) ForgetSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
-	o.path = path
+	o.more = params{pathParam: path}
 	return forgetSecret.Send(ctx, c, None{}, o)
 }
 
 // DeleteSecret deletes a secret file.
 func (c *Client) DeleteSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
-	o.path = path
+	o.more = params{pathParam: path}
 	return DeleteSecret.Send(ctx, c, None{}, o)
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"fmt"
 	"iter"
-	"net/url"
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -160,12 +159,4 @@ func limitOf(r *Request, fallback int) (int, error) {
 		return 0, fmt.Errorf("%w %s %.40q: want 1 to %d", fleet.ErrInvalid, limitParam.Name, text, maxPage)
 	}
 	return n, nil
-}
-
-// selecting returns the query for a selection of nodes; "" is all nodes.
-func selecting(selection string) url.Values {
-	if selection == "" {
-		return url.Values{}
-	}
-	return selectParam.Is(selection)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"mime"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"sync"
@@ -279,10 +278,7 @@ func resume(ctx context.Context, stream func() (progress, lost bool, err error))
 // watchOnce watches at one controller, and moves after to the revision of the last line. It reports whether another
 // controller, or the same one later, may continue.
 func (c *Client) watchOnce(ctx context.Context, after *fleet.Revision, do func(WatchLine) error) (lost bool, err error) {
-	query := url.Values{}
-	if *after != 0 {
-		query.Set(AfterParam.Name, formatRevision(*after))
-	}
+	query := params{AfterParam: *after}.query()
 	resp, err := c.Do(ctx, newRequest(getWatch, None{}, query))
 	if err != nil {
 		return client.Temporary(err), err
