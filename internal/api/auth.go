@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -244,46 +243,4 @@ func checkMember(state fleet.State, id string, certificate *x509.Certificate) er
 		return fmt.Errorf("%w: the controller that held this certificate was removed from the cluster, and another is called %s now", fleet.ErrForbidden, id)
 	}
 	return nil
-}
-
-// checkNode returns an error unless r's certificate belongs to the latest boot of a node of the state. Only the route
-// that renews certificates accepts an expired one: nodes renew theirs after the controllers were away.
-// If the node was renamed since it booted, checkNode gives the caller its present name.
-func (s *Server) checkNode(r *Request, on *Route) error {
-	c, state, created := r.caller, s.Store.State(), r.Boot.Created
-	renames := s.renamesOf(r, state)
-	if len(renames) > 0 {
-		to := renames[len(renames)-1].To
-		r.FormerName, r.Name, created = c.Name, to.Name, to.Created
-	}
-	n, ok := state.Node(r.Name)
-	switch {
-	case !ok:
-		return fmt.Errorf("node %s: %w; if it was deleted, this machine runs on without its configuration: "+
-			"switch it off, or add it as a node and boot it again", r.Name, fleet.ErrNotFound)
-	case n.Created != created:
-		s.warnOfEarlierNode(r, n)
-		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again",
-			fleet.ErrStaleBoot, r.Name)
-	case s.isOtherMachine(r, state, n):
-		return fmt.Errorf("%w: this machine booted as node %s, and has become another node since; boot it again",
-			fleet.ErrStaleBoot, c.Name)
-	case !s.isLatestBoot(c, renames):
-		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, "+
-			"both have its MAC address", fleet.ErrStaleBoot, r.Name)
-	case on.route == AgentRenew.route:
-		return nil
-	}
-	return checkExpiry(c.Author, c.certificate, s.Now())
-}
-
-// warnOfEarlierNode records that the sender of r, which has the certificate of an earlier node of n's name, must boot
-// again. Unless it has an address of n, it is another machine and nothing is wrong with n.
-func (s *Server) warnOfEarlierNode(r *Request, n fleet.Node) {
-	isSender := func(i fleet.Interface) bool { return i.HasAddress(r.Remote().Addr()) }
-	at := slices.IndexFunc(n.Interfaces, func(i fleet.Interface) bool { return i.MAC != fleet.MAC{} })
-	if at >= 0 && slices.ContainsFunc(n.Interfaces, isSender) {
-		reason := "node " + n.Name + " was deleted and added again since its machine booted, so its reports are refused"
-		s.Journal.RecordWarning(fleet.Warning{MAC: n.Interfaces[at].MAC, Phase: fleet.PhasePower, Reason: reason})
-	}
 }

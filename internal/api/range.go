@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -116,8 +117,8 @@ func (h *RangeHandler) sendRange(w http.ResponseWriter, r *Request) error {
 	if err != nil {
 		return err
 	}
-	if !isRoot(r.State, digest) {
-		return fmt.Errorf("root %s: %w: no image version has it", digest.Short(), fleet.ErrNotFound)
+	if err := checkRoot(r, digest); err != nil {
+		return err
 	}
 	wait, ok := h.ranges.begin(r.Name, r.now())
 	if !ok {
@@ -211,14 +212,15 @@ func parseRange(text string) (first, length int64, err error) {
 	return int64(begin), int64(end-begin) + 1, nil
 }
 
-// isRoot reports whether an image version has that root.
-func isRoot(state fleet.State, d fleet.Digest) bool {
-	for i := range state.Images() {
-		for _, v := range i.Versions {
-			if v.Root.Digest == d {
-				return true
-			}
+// checkRoot refuses a blob that is the root of no image version. Controllers fetch a root before a version has it.
+func checkRoot(r *Request, d fleet.Digest) error {
+	if r.FromController() {
+		return nil
+	}
+	for i := range r.State.Images() {
+		if slices.ContainsFunc(i.Versions, func(v fleet.ImageVersion) bool { return v.Root.Digest == d }) {
+			return nil
 		}
 	}
-	return false
+	return fmt.Errorf("root %s: %w: no image version has it", d.Short(), fleet.ErrNotFound)
 }

@@ -68,9 +68,8 @@ func (h SumsHandler) sendSums(_ context.Context, r *Request, w *StreamWriter) er
 	if !known {
 		prefer = piecesum.SHA256
 	}
-	// Controllers fetch a root before a version has it.
-	if !r.FromController() && !isRoot(r.State, digest) {
-		return fmt.Errorf("root %s: %w: no image version has it", digest.Short(), fleet.ErrNotFound)
+	if err := checkRoot(r, digest); err != nil {
+		return err
 	}
 	sums := h.PieceSums(digest, prefer)
 	if sums == nil {
@@ -103,8 +102,8 @@ func (h SumsHandler) sendMap(_ context.Context, r *Request, w *StreamWriter) err
 	if err != nil {
 		return err
 	}
-	if !r.FromController() && !isRoot(r.State, next) {
-		return fmt.Errorf("root %s: %w: no image version has it", next.Short(), fleet.ErrNotFound)
+	if err := checkRoot(r, next); err != nil {
+		return err
 	}
 	m := h.ImageMap(old, next)
 	if m == nil {
