@@ -288,7 +288,8 @@ mutate: ## try COUNT (default 50) mutations of PACKAGES, and list those that the
 RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./internal/monitor/problem ./test/suites/released
 
 .PHONY: record
-record: ## add new commands, flags, routes, fields, metrics and Go names to the record in test/suites/released
+record: ## generate the merging of settings; add new commands, flags, routes and other names to test/suites/released
+	go run ./test/mergegen
 	SAMARA_WRITE=record go test -count=1 -run '^TestRecordHas' $(RECORDED)
 
 .PHONY: docs

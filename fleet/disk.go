@@ -30,13 +30,6 @@ const (
 // Device returns the path of the array's block device.
 func (r RAID) Device() string { return "/dev/md/" + r.Name }
 
-func (r *RAID) merge(over *RAID) {
-	override(&r.Level, over.Level)
-	override(&r.Disks, over.Disks)
-	override(&r.Wipe, over.Wipe)
-	r.Devices = mergeLists(r.Devices, over.Devices)
-}
-
 // Names that the settings scratch, swap and cache give to what they make.
 const (
 	ScratchRAID   = "scratch"
@@ -90,7 +83,7 @@ func (s Settings) DiskLayout() DiskLayout {
 	var made []Filesystem
 	if scratch != "" {
 		array := RAID{Name: ScratchRAID, Disks: scratch, Wipe: s.ScratchWipe}
-		l.RAID = mergeNamed([]RAID{array}, s.RAID, func(r *RAID) string { return r.Name }, (*RAID).merge)
+		l.RAID = mergeNamed([]RAID{array}, s.RAID, (*RAID).key, (*RAID).mergeFields)
 		made = append(made, Filesystem{Device: array.Device(), Format: "xfs", Path: ScratchPath, Wipe: s.ScratchWipe})
 	}
 	if s.Swap != "" { // to format the error of ParseSize would take longer than all the rest
@@ -99,7 +92,7 @@ func (s Settings) DiskLayout() DiskLayout {
 			made = append(made, Filesystem{Device: ByPartLabel + SwapLabel, Format: "swap"})
 		}
 	}
-	l.Filesystems = mergeNamed(made, s.Filesystems, func(f *Filesystem) string { return f.Device }, (*Filesystem).merge)
+	l.Filesystems = mergeNamed(made, s.Filesystems, (*Filesystem).key, (*Filesystem).mergeFields)
 	if s.Root == RootDisk && !s.declaresPartition(CacheLabel) {
 		size, _ := ParseSize(s.CacheSize) // 0 if it is not set
 		l.Cache = DiskShare{cmp.Or(cache, scratch), size}

@@ -95,12 +95,23 @@ type structField struct {
 
 type structFields []structField
 
+// named returns the field with a name in JSON, or nil.
+func (fields structFields) named(name string) *structField {
+	for i := range fields {
+		if fields[i].name == name {
+			return &fields[i]
+		}
+	}
+	return nil
+}
+
 var (
 	nodeFields    = fieldsOf(reflect.TypeFor[Node](), Field{})
 	profileFields = fieldsOf(reflect.TypeFor[Profile](), Field{})
 	networkFields = fieldsOf(reflect.TypeFor[Network](), Field{})
 	clusterFields = fieldsOf(reflect.TypeFor[ClusterSettings](), Field{})
 	overlayFields = fieldsOf(reflect.TypeFor[Overlay](), Field{})
+	settingFields = fieldsOf(reflect.TypeFor[Settings](), Field{})
 )
 
 // fieldAliases are the names that fields had before the first release, by path.
@@ -204,11 +215,10 @@ func FieldByPath(path string) (Field, bool) {
 	names := splitPath(path)
 	fields := nodeFields
 	for at := 0; at < len(names); at++ {
-		i := slices.IndexFunc(fields, func(f structField) bool { return f.name == names[at] })
-		if i < 0 {
+		f := fields.named(names[at])
+		if f == nil {
 			break
 		}
-		f := fields[i]
 		keyed := strings.HasSuffix(f.Path, "*")
 		if keyed {
 			at++ // the name that a user chose

@@ -30,18 +30,6 @@ type Hardware struct {
 	GPUFiles string `json:"gpu_files,omitempty" since:"3" needs:"refresh" applied:"TestSlurmGetsTheHardware" doc:"device files of the GPUs for Slurm, such as /dev/dri/renderD[128-131], or none; default: NVIDIA's"`
 }
 
-func (h *Hardware) merge(over *Hardware) {
-	override(&h.CPUs, over.CPUs)
-	override(&h.MemoryGiB, over.MemoryGiB)
-	override(&h.GPUs, over.GPUs)
-	override(&h.Ports, over.Ports)
-	override(&h.PortGbit, over.PortGbit)
-	override(&h.Disks, over.Disks)
-	override(&h.Sockets, over.Sockets)
-	override(&h.Cores, over.Cores)
-	override(&h.GPUFiles, over.GPUFiles)
-}
-
 func (h Hardware) check() error {
 	if err := checkText("device files", h.GPUFiles, MaxTag); err != nil {
 		return inField("gpu_files", err)

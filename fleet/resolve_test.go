@@ -289,6 +289,14 @@ func TestWhySaysWhatResolveSays(t *testing.T) {
 	}
 }
 
+func TestEverySettingIsInherited(t *testing.T) {
+	var got Settings
+	want := full(t).Settings
+	if got.merge(&want); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v; after a change of Settings, run make record", got, want)
+	}
+}
+
 // A field that merge forgets would be lost for all nodes that have a profile.
 func TestBMCInheritsEveryField(t *testing.T) {
 	on := true
@@ -301,7 +309,7 @@ func TestBMCInheritsEveryField(t *testing.T) {
 		}
 	}
 	var got BMC
-	if got.merge(&all); !reflect.DeepEqual(got, all) {
+	if got.mergeFields(&all); !reflect.DeepEqual(got, all) {
 		t.Errorf("got %+v, want %+v", got, all)
 	}
 }

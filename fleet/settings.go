@@ -1,12 +1,11 @@
 package fleet
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 	"time"
 )
@@ -267,51 +266,9 @@ func (s Secret) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(s)) }
 
 // clone returns a copy of s that shares no memory with it.
 func (s Settings) clone() Settings {
-	s.Netboot, s.Kexec, s.SecureBoot = clonePointer(s.Netboot), clonePointer(s.Kexec), clonePointer(s.SecureBoot)
-	s.FullHostname, s.LegacySoftReboot = clonePointer(s.FullHostname), clonePointer(s.LegacySoftReboot)
-	s.Interfaces = slices.Clone(s.Interfaces)
-	for at := range s.Interfaces {
-		i := &s.Interfaces[at]
-		i.OnBoot, i.Tags, i.Aliases = clonePointer(i.OnBoot), maps.Clone(i.Tags), slices.Clone(i.Aliases)
-	}
-	s.KernelArgs = slices.Clone(s.KernelArgs)
-	s.Groups, s.Zeros = slices.Clone(s.Groups), slices.Clone(s.Zeros)
-	s.SystemOverlays = slices.Clone(s.SystemOverlays)
-	s.RuntimeOverlays = slices.Clone(s.RuntimeOverlays)
-	s.BMC.Password, s.BMC.Write, s.BMC.Console, s.BMC.Tags = bytes.Clone(s.BMC.Password), clonePointer(s.BMC.Write), clonePointer(s.BMC.Console), maps.Clone(s.BMC.Tags)
-	s.Tags = maps.Clone(s.Tags)
-	s.Resources = maps.Clone(s.Resources)
-	s.Checks = maps.Clone(s.Checks)
-	s.After, s.Repair, s.BurnIn = slices.Clone(s.After), clonePointer(s.Repair), maps.Clone(s.BurnIn)
-	s.Firmware, s.BIOS = maps.Clone(s.Firmware), maps.Clone(s.BIOS)
-	s.Disks = slices.Clone(s.Disks)
-	for at := range s.Disks {
-		d := &s.Disks[at]
-		d.WipeTable, d.Partitions = clonePointer(d.WipeTable), slices.Clone(d.Partitions)
-		for at := range d.Partitions {
-			p := &d.Partitions[at]
-			p.WipePartitionEntry, p.ShouldExist, p.Resize = clonePointer(p.WipePartitionEntry), clonePointer(p.ShouldExist), clonePointer(p.Resize)
-		}
-	}
-	s.Filesystems = slices.Clone(s.Filesystems)
-	for at := range s.Filesystems {
-		f := &s.Filesystems[at]
-		f.Wipe, f.Options = clonePointer(f.Wipe), slices.Clone(f.Options)
-	}
-	s.ScratchWipe, s.PrefetchRAM, s.RAID = clonePointer(s.ScratchWipe), clonePointer(s.PrefetchRAM), slices.Clone(s.RAID)
-	for at := range s.RAID {
-		r := &s.RAID[at]
-		r.Wipe, r.Devices = clonePointer(r.Wipe), slices.Clone(r.Devices)
-	}
+	settingFields.unshare(reflect.ValueOf(&s).Elem())
+	s.Zeros = slices.Clone(s.Zeros)
 	return s
-}
-
-func clonePointer[T any](p *T) *T {
-	if p == nil {
-		return nil
-	}
-	v := *p
-	return &v
 }
 
 // Primary returns the interface that PrimaryNetwork names, or else the first by name; false if there is none. It knows

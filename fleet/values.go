@@ -235,11 +235,7 @@ func (f *structField) setKey(s *Setter, v reflect.Value, path []string, text str
 		}
 	}
 	if !s.copies[v.UnsafePointer()] {
-		all := reflect.MakeMap(v.Type())
-		for key, value := range v.Seq2() {
-			all.SetMapIndex(key, value)
-		}
-		v.Set(all)
+		v.Set(cloneMap(v))
 		if s.copies == nil {
 			s.copies = map[any]bool{}
 		}
@@ -308,7 +304,7 @@ func (o Object) CopyField(from Object, path string) {
 
 // copy copies the field with a path between structs with these fields. Memory that to shares is not modified.
 func (fields structFields) copy(to, from reflect.Value, path []string) {
-	f := fields[slices.IndexFunc(fields, func(f structField) bool { return f.name == path[0] })]
+	f := fields.named(path[0])
 	to, from = to.FieldByIndex(f.index), from.FieldByIndex(f.index)
 	if f.group == nil && to.Kind() != reflect.Map {
 		to.Set(from)
@@ -322,10 +318,7 @@ func (fields structFields) copy(to, from reflect.Value, path []string) {
 		name = unquoted
 	}
 	if to.Kind() == reflect.Map {
-		all := reflect.MakeMap(to.Type())
-		for key, value := range to.Seq2() {
-			all.SetMapIndex(key, value)
-		}
+		all := cloneMap(to)
 		all.SetMapIndex(reflect.ValueOf(name), from.MapIndex(reflect.ValueOf(name))) // which deletes what from lacks
 		to.Set(all)
 		return
@@ -346,6 +339,38 @@ func (fields structFields) copy(to, from reflect.Value, path []string) {
 		}
 	}
 	to.Set(all)
+}
+
+// cloneMap returns a shallow copy of a map. The copy is never nil.
+func cloneMap(m reflect.Value) reflect.Value {
+	if texts, _ := m.Interface().(map[string]string); texts != nil { // this is faster, and a BIOS has thousands of keys
+		return reflect.ValueOf(maps.Clone(texts))
+	}
+	all := reflect.MakeMap(m.Type())
+	for key, value := range m.Seq2() {
+		all.SetMapIndex(key, value)
+	}
+	return all
+}
+
+// unshare replaces all pointers, lists and maps in v, a struct with these fields, with copies.
+func (fields structFields) unshare(v reflect.Value) {
+	for i := range fields {
+		f := &fields[i]
+		switch v := v.FieldByIndex(f.index); {
+		case v.Kind() == reflect.Struct:
+			f.group.unshare(v)
+		case v.Kind() == reflect.Pointer && !v.IsNil():
+			v.Set(reflect.ValueOf(new(v.Elem().Bool()))) // kindOf knows no other pointer
+		case v.Kind() == reflect.Map && !v.IsNil():
+			v.Set(cloneMap(v))
+		case v.Kind() == reflect.Slice && !v.IsNil():
+			v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
+			for at := range v.Len() {
+				f.group.unshare(v.Index(at))
+			}
+		}
+	}
 }
 
 // parseValue sets v to the value that text, which is not empty, stands for. On error v is as before.

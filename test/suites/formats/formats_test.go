@@ -71,10 +71,9 @@ func nextRelease(t *testing.T) string {
 	paths := []string{"test", "-vet=off", "./fleet", "-run", "Recorded/paths"}
 	const field = "ProbeBaud int `json:\"probe_baud,omitempty\" needs:\"reboot\" doc:\"speed of the serial console\""
 	const settings = "type Settings struct {\n"
-	const merge = "func (s *Settings) merge(over *Settings) {\n"
 
 	dir.replace(t, "fleet/settings.go", settings, settings+field+"`\n")
-	dir.replace(t, "fleet/merge.go", merge, merge+"override(&s.ProbeBaud, over.ProbeBaud)\n")
+	dir.goCommand(t, "", "run", "./test/mergegen")
 	dir.goCommand(t, `format 1 does not have "settings.probe_baud int"`, paths...)
 
 	dir.replace(t, "fleet/settings.go", field, fmt.Sprintf(`%s since:"%d"`, field, next))
