@@ -3,7 +3,6 @@ package fleet
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -43,10 +42,7 @@ type BaselineVerdict struct {
 }
 
 func (s Settings) checkBaseline() error {
-	if !slices.Contains([]FaultMode{"", FaultsReport, FaultsQuarantine}, s.OnMismatch) {
-		return inField("on_mismatch", fmt.Errorf("%w value %.40q: want report or quarantine", ErrInvalid, s.OnMismatch))
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.BIOS)) {
+	for _, name := range sortedKeys(s.BIOS) {
 		if IsSecretBIOSSetting(name) {
 			return inField("bios", fmt.Errorf("%w BIOS setting %.80q: Samara stores no passwords of a BIOS, "+
 				"nor their hashes; leave it out", ErrInvalid, name))
@@ -59,14 +55,10 @@ func checkBaselineValues(values map[string]string) error {
 	if len(values) > MaxBaseline {
 		return fmt.Errorf("%w baseline: %d entries, at most %d", ErrInvalid, len(values), MaxBaseline)
 	}
-	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if name == "" {
-			return fmt.Errorf("%w baseline: an entry has no name", ErrInvalid)
-		}
-		err := cmp.Or(checkText("name", name, MaxBaselineText), checkText("value", values[name], MaxBaselineText))
-		if err != nil {
-			return inField(pathKey(name), err)
-		}
+	if _, nameless := values[""]; nameless {
+		return fmt.Errorf("%w baseline: an entry has no name", ErrInvalid)
 	}
-	return nil
+	return checkEntries(values, func(name, value string) error {
+		return cmp.Or(checkText("name", name, MaxBaselineText), checkText("value", value, MaxBaselineText))
+	})
 }

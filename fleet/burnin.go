@@ -51,7 +51,6 @@ func (r BurnInReport) Ended() bool { return r != BurnInReport{} && r.Running == 
 // Limits on burn-in.
 const (
 	maxBurnIns           = 10
-	maxBurnInTimeout     = 7 * 24 * time.Hour
 	defaultBurnInTimeout = 24 * time.Hour
 )
 

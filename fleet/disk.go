@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 )
@@ -15,7 +16,7 @@ const disksFormat = 6
 //nolint:lll // a tag cannot be folded
 type RAID struct {
 	Name    string   `json:"name"`
-	Level   string   `json:"level,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"raid0 or raid1; default: raid0"`
+	Level   string   `json:"level,omitempty" needs:"reboot" values:"raid0,raid1" applied:"disksAreSetUp" doc:"raid0 or raid1; default: raid0"`
 	Disks   string   `json:"disks,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"disk selector; each disk gives the space that its other partitions leave"`
 	Devices []string `json:"devices,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"paths of members; /dev/disk/by-partlabel/LABEL is every partition with that label"`
 	Wipe    *bool    `json:"wipe,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"whether to erase members that hold something else, or an incomplete array"`
@@ -169,29 +170,9 @@ func checkDiskSelector(text string) error {
 	return err
 }
 
-// checkDiskShortcuts validates the settings scratch, swap and cache.
-func (s Settings) checkDiskShortcuts() error {
-	checkSize := func(text string) error {
-		_, err := ParseSize(text)
-		return err
-	}
-	for _, one := range [...]struct {
-		field, value string
-		check        func(string) error
-	}{
-		{"scratch", unlessNone(s.Scratch), checkDiskSelector},
-		{"swap", unlessNone(s.Swap), checkSize},
-		{"cache", unlessNone(s.Cache), checkDiskSelector},
-		{"cache_size", s.CacheSize, checkSize},
-	} {
-		if one.value == "" {
-			continue
-		}
-		if err := one.check(one.value); err != nil {
-			return inField(one.field, err)
-		}
-	}
-	return nil
+func checkSize(text string) error {
+	_, err := ParseSize(text)
+	return err
 }
 
 // Limits on RAID arrays.
@@ -219,11 +200,11 @@ func (r RAID) check() error {
 	if err := CheckName("RAID array", r.Name); err != nil {
 		return err
 	}
-	switch {
+	switch tagsErr := settingFields.named("raid").group.check(reflect.ValueOf(r)); {
 	case len(r.Name) > maxRAIDName:
 		return fmt.Errorf("%w RAID array %q: want a name of at most %d characters", ErrInvalid, r.Name, maxRAIDName)
-	case !slices.Contains([]string{"", RAID0, RAID1}, r.Level):
-		return inField("level", fmt.Errorf("%w value %.40q: want raid0 or raid1", ErrInvalid, r.Level))
+	case tagsErr != nil:
+		return tagsErr
 	case len(r.Devices) > MaxDisks:
 		return inField("devices", fmt.Errorf("%w members: %d, at most %d", ErrInvalid, len(r.Devices), MaxDisks))
 	}

@@ -13,10 +13,19 @@ import (
 // A Field is one setting of a node or profile. Fields is the one source of their names: those of YAML, flags, columns,
 // differences and messages.
 //
-// Fields are defined by the tags of Node, Settings and the structs within: "json" is a field's name, "warewulf" that in
-// Warewulf's nodes.conf, "doc" the documentation, and "needs" is refresh or reboot. "applied" names
-// the test that observes its effect. "field" lists what is special: node-only, negatable, lines for a list of
-// lines, or - for what is no setting. A list of structs is keyed by the first field of these.
+// Fields are defined by the tags of Node, Settings and the structs within. A list of structs is keyed by the first
+// field of these.
+//
+//	json      the field's name
+//	warewulf  its name in Warewulf's nodes.conf
+//	doc       its documentation
+//	since     the format that brought it; see Format
+//	needs     refresh or reboot
+//	applied   the test that observes its effect
+//	field     what is special: node-only, negatable, lines for a list of lines, or - for what is no setting
+//	values    the only valid words, separated by commas
+//	check     the rule for any other value: name, label, word, path, text, command, count or duration=LONGEST
+//	max       the most items of a list or map
 type Field struct {
 	Path     string    // in JSON, with "*" for a name that users choose: "bmc.user", "interfaces.*.mac", "tags.*"
 	Warewulf string    // the same in Warewulf's nodes.conf; "" if that has no such field
@@ -91,6 +100,10 @@ type structField struct {
 	index []int        // for reflect.Value.FieldByIndex
 	name  string       // in JSON
 	group structFields // of a struct, or of the structs in a list
+
+	words    []string // the tag "values"
+	rule     string   // the tag "check"
+	maxItems int      // the tag "max"
 }
 
 type structFields []structField
@@ -136,6 +149,9 @@ func fieldsOf(t reflect.Type, above Field) structFields {
 			Path: below(above.Path, name), Warewulf: below(above.Warewulf, f.Tag.Get("warewulf")), Kind: kind, Doc: doc, Applied: f.Tag.Get("applied"), Secret: f.Type == reflect.TypeFor[Secret](),
 		}}
 		s.Alias = fieldAliases[s.Path]
+		s.words = strings.FieldsFunc(f.Tag.Get("values"), func(r rune) bool { return r == ',' })
+		s.rule = f.Tag.Get("check")
+		s.maxItems, _ = strconv.Atoi(f.Tag.Get("max")) // 0 without the tag
 		switch f.Tag.Get("needs") {
 		case "refresh":
 			s.Needs = NeedsRefresh

@@ -125,7 +125,15 @@ func (l pathLister) listField(path string, in reflect.Type, f reflect.StructFiel
 	if kind == reflect.Slice {
 		of = of.Elem()
 	}
-	for _, word := range slices.Concat(l.words[of.Name()], l.words[in.Name()+"."+f.Name]) {
+	known := slices.Concat(l.words[of.Name()], l.words[in.Name()+"."+f.Name])
+	if values, ok := f.Tag.Lookup("values"); ok {
+		valid := strings.Split(values, ",")
+		if slices.ContainsFunc(known, func(word string) bool { return !slices.Contains(valid, word) }) {
+			l.t.Errorf("%s.%s: values:%q, want all of its constants %q", in.Name(), f.Name, values, known)
+		}
+		known = valid
+	}
+	for _, word := range known {
 		words[word] = since
 	}
 	for _, word := range newer {

@@ -1,13 +1,12 @@
 package fleet
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 )
@@ -16,36 +15,18 @@ import (
 //
 //nolint:lll // a struct tag cannot be split
 type Hardware struct {
-	CPUs      int `json:"cpus,omitempty" needs:"reboot" applied:"TestMissingHardwareIsFound" doc:"logical processors that the node must have"`
-	MemoryGiB int `json:"memory_gib,omitempty" needs:"reboot" applied:"TestMissingHardwareIsFound" doc:"memory that the node must have, in GiB"`
-	GPUs      int `json:"gpus,omitempty" needs:"reboot" applied:"TestMissingHardwareIsFound" doc:"GPUs that the node must have"`
-	Ports     int `json:"ports,omitempty" needs:"reboot" applied:"TestMissingHardwareIsFound" doc:"network ports with a link, of port_gbit or faster, that the node must have"`
-	PortGbit  int `json:"port_gbit,omitempty" needs:"reboot" applied:"TestMissingHardwareIsFound" doc:"lowest speed of these ports, in Gbit/s; default: any"`
-	Disks     int `json:"disks,omitempty" needs:"reboot" applied:"TestMissingHardwareIsFound" doc:"disks that the node must have"`
+	CPUs      int `json:"cpus,omitempty" needs:"reboot" check:"count" applied:"TestMissingHardwareIsFound" doc:"logical processors that the node must have"`
+	MemoryGiB int `json:"memory_gib,omitempty" needs:"reboot" check:"count" applied:"TestMissingHardwareIsFound" doc:"memory that the node must have, in GiB"`
+	GPUs      int `json:"gpus,omitempty" needs:"reboot" check:"count" applied:"TestMissingHardwareIsFound" doc:"GPUs that the node must have"`
+	Ports     int `json:"ports,omitempty" needs:"reboot" check:"count" applied:"TestMissingHardwareIsFound" doc:"network ports with a link, of port_gbit or faster, that the node must have"`
+	PortGbit  int `json:"port_gbit,omitempty" needs:"reboot" check:"count" applied:"TestMissingHardwareIsFound" doc:"lowest speed of these ports, in Gbit/s; default: any"`
+	Disks     int `json:"disks,omitempty" needs:"reboot" check:"count" applied:"TestMissingHardwareIsFound" doc:"disks that the node must have"`
 
 	// These describe the machine to Slurm, and no health check looks at them.
 
-	Sockets  int    `json:"sockets,omitempty" since:"3" needs:"refresh" applied:"TestSlurmGetsTheHardware" doc:"processor sockets, for Slurm"`
-	Cores    int    `json:"cores,omitempty" since:"3" needs:"refresh" applied:"TestSlurmGetsTheHardware" doc:"cores of all sockets together, for Slurm"`
+	Sockets  int    `json:"sockets,omitempty" since:"3" needs:"refresh" check:"count" applied:"TestSlurmGetsTheHardware" doc:"processor sockets, for Slurm"`
+	Cores    int    `json:"cores,omitempty" since:"3" needs:"refresh" check:"count" applied:"TestSlurmGetsTheHardware" doc:"cores of all sockets together, for Slurm"`
 	GPUFiles string `json:"gpu_files,omitempty" since:"3" needs:"refresh" applied:"TestSlurmGetsTheHardware" doc:"device files of the GPUs for Slurm, such as /dev/dri/renderD[128-131], or none; default: NVIDIA's"`
-}
-
-func (h Hardware) check() error {
-	if err := checkText("device files", h.GPUFiles, MaxTag); err != nil {
-		return inField("gpu_files", err)
-	}
-	for _, one := range [...]struct {
-		field string
-		n     int
-	}{
-		{"cpus", h.CPUs}, {"memory_gib", h.MemoryGiB}, {"gpus", h.GPUs}, {"ports", h.Ports}, {"port_gbit", h.PortGbit},
-		{"disks", h.Disks}, {"sockets", h.Sockets}, {"cores", h.Cores},
-	} {
-		if one.n < 0 || one.n > maxHardware {
-			return inField(one.field, fmt.Errorf("%w number %d: want 0 to %d", ErrInvalid, one.n, maxHardware))
-		}
-	}
-	return nil
 }
 
 const maxHardware = 1 << 20
@@ -141,42 +122,28 @@ type DeclaredInterface struct {
 	NoCarrier bool         `json:"no_carrier,omitempty"` // it needs no carrier: a bridge without ports
 }
 
-// checkCommands validates the site's commands, and when they run.
-func (s Settings) checkCommands() error {
-	if err := checkText("command", strings.ReplaceAll(s.Drain, "\n", " "), MaxTag); err != nil {
-		return inField("drain", err)
+// checkHealthInterval validates the setting check_interval.
+func checkHealthInterval(text string) error {
+	if text != checkNever && checkInterval(text) < MinCheckInterval {
+		return fmt.Errorf("%w duration %.40q: want %s, or one of at least %s, such as 10m",
+			ErrInvalid, text, checkNever, MinCheckInterval)
 	}
-	if err := checkText("command", strings.ReplaceAll(s.Undrain, "\n", " "), MaxTag); err != nil {
-		return inField("undrain", err)
-	}
-	if d, err := time.ParseDuration(s.CheckTimeout); s.CheckTimeout != "" && (err != nil || d < time.Second || d > MaxCheckTimeout) {
-		return inField("check_timeout", fmt.Errorf("%w duration %.40q: want one from 1s to %s, such as 10m", ErrInvalid, s.CheckTimeout, MaxCheckTimeout))
-	}
-	if s.CheckInterval != "" && s.CheckInterval != checkNever && checkInterval(s.CheckInterval) < MinCheckInterval {
-		return inField("check_interval", fmt.Errorf("%w duration %.40q: want %s, or one of at least %s, such as 10m",
-			ErrInvalid, s.CheckInterval, checkNever, MinCheckInterval))
-	}
-	if !slices.Contains([]FaultMode{"", FaultsReport, FaultsQuarantine}, s.OnFault) {
-		return inField("on_fault", fmt.Errorf("%w value %.40q: want report or quarantine", ErrInvalid, s.OnFault))
-	}
-	return checkNamedCommands("checks", s.Checks)
+	return nil
+}
+
+// checkCommand validates a command of the site, which may have several lines.
+func checkCommand(command string) error {
+	return checkText("command", strings.ReplaceAll(command, "\n", " "), MaxTag)
 }
 
 // checkNamedCommands validates a field with health checks.
-func checkNamedCommands(field string, commands map[string]string) error {
+func checkNamedCommands(commands map[string]string) error {
 	if len(commands) > MaxChecks {
-		return inField(field, fmt.Errorf("%w health checks: %d, at most %d", ErrInvalid, len(commands), MaxChecks))
+		return fmt.Errorf("%w health checks: %d, at most %d", ErrInvalid, len(commands), MaxChecks)
 	}
-	for _, name := range slices.Sorted(maps.Keys(commands)) {
-		err := CheckName("health check", name)
-		if err == nil {
-			err = checkText("command", strings.ReplaceAll(commands[name], "\n", " "), MaxTag)
-		}
-		if err != nil {
-			return inField(field+"."+pathKey(name), err)
-		}
-	}
-	return nil
+	return checkEntries(commands, func(name, command string) error {
+		return cmp.Or(CheckName("health check", name), checkCommand(command))
+	})
 }
 
 // A HealthReport is what a node found out about its own machine.

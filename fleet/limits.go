@@ -129,21 +129,11 @@ func checkDuration(text string, least, most time.Duration) error {
 	return nil
 }
 
-// checkOperations validates the settings of this file, and those of burn-in.
-func (s Settings) checkOperations() error {
-	if _, ok := parseBudget(s.MaxDown, 1); s.MaxDown != "" && !ok {
-		return inField("max_down", fmt.Errorf("%w budget %.40q: want a number of nodes from 1, or a share such as 10%%",
-			ErrInvalid, s.MaxDown))
+func checkBudget(text string) error {
+	if _, ok := parseBudget(text, 1); !ok {
+		return fmt.Errorf("%w budget %.40q: want a number of nodes from 1, or a share such as 10%%", ErrInvalid, text)
 	}
-	if !slices.Contains([]Scheduler{"", SchedulerNone, SchedulerSlurm, SchedulerKubernetes}, s.Scheduler) {
-		return inField("scheduler", fmt.Errorf("%w value %.40q: want slurm, kubernetes or none", ErrInvalid, s.Scheduler))
-	}
-	return cmp.Or(
-		inField("after", checkProfileNames(s.After)),
-		inField("rack_max_starting", checkCount(s.RackMaxStarting)),
-		inField("burn_in_timeout", checkDuration(s.BurnInTimeout, time.Second, maxBurnInTimeout)),
-		checkNamedCommands("burn_in", s.BurnIn),
-	)
+	return nil
 }
 
 // checkAwaited reports which of the profiles in a setting after do not exist.

@@ -12,83 +12,85 @@ import (
 
 // Settings are the fields that a node and a profile share. A field that is not set is left to profiles, or to a default:
 // see State.Resolve. The tags of the struct describe its fields: see Field.
+//
+//nolint:lll // a tag cannot be folded
 type Settings struct {
-	Cluster         string              `json:"cluster,omitempty" warewulf:"cluster name" needs:"refresh" applied:"nodeHasItsSettings" doc:"label for templates; not the name of the Samara cluster"`
-	Interfaces      []Interface         `json:"interfaces,omitempty" warewulf:"network devices"`
-	PrimaryNetwork  string              `json:"primary_network,omitempty" warewulf:"primary network" needs:"reboot" applied:"TestPrimaryNetworkGivesTheNameItsAddress" doc:"interface with the node's own address; default: the one that it boots from"` //nolint:lll // a tag cannot be folded
+	Cluster         string              `json:"cluster,omitempty" warewulf:"cluster name" needs:"refresh" check:"label" applied:"nodeHasItsSettings" doc:"label for templates; not the name of the Samara cluster"`
+	Interfaces      []Interface         `json:"interfaces,omitempty" warewulf:"network devices" max:"32"`
+	PrimaryNetwork  string              `json:"primary_network,omitempty" warewulf:"primary network" needs:"reboot" check:"name" applied:"TestPrimaryNetworkGivesTheNameItsAddress" doc:"interface with the node's own address; default: the one that it boots from"`
 	Netboot         *bool               `json:"netboot,omitempty" needs:"reboot" applied:"TestRackMovesFromAnotherServerAndBack" doc:"whether controllers boot the node; default: true, but false on a network with migrate_from"`
 	Image           ImageRef            `json:"image,omitzero" warewulf:"image name" needs:"reboot" applied:"nodeHasItsSettings" doc:"image to boot"`
-	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`
+	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" check:"word" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`
 	KernelArgs      []string            `json:"kernel_args,omitempty" warewulf:"kernel.args" needs:"reboot" field:"negatable" applied:"nodeHasItsSettings" doc:"words to append to the kernel command line"`
-	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
-	Root            RootMode            `json:"root,omitempty" warewulf:"root" since:"disk=6" needs:"reboot" applied:"rootModesWork" doc:"root filesystem: overlay, tmpfs to unpack the image into RAM, or disk to keep it in a local cache"`                                                          //nolint:lll // a tag cannot be folded
-	SystemOverlays  []string            `json:"system_overlays,omitempty" warewulf:"system overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"reboot" field:"negatable" applied:"nodeHasItsSettings" doc:"overlays to apply at boot"`                                       //nolint:lll // a tag cannot be folded
-	RuntimeOverlays []string            `json:"runtime_overlays,omitempty" warewulf:"runtime overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"refresh" field:"negatable" applied:"nodeHasItsSettings" doc:"overlays to apply at boot and to refresh while the node runs"` //nolint:lll // a tag cannot be folded
+	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" check:"path" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
+	Root            RootMode            `json:"root,omitempty" warewulf:"root" since:"disk=6" needs:"reboot" values:"overlay,tmpfs,disk" applied:"rootModesWork" doc:"root filesystem: overlay, tmpfs to unpack the image into RAM, or disk to keep it in a local cache"`
+	SystemOverlays  []string            `json:"system_overlays,omitempty" warewulf:"system overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"reboot" field:"negatable" check:"label" max:"64" applied:"nodeHasItsSettings" doc:"overlays to apply at boot"`
+	RuntimeOverlays []string            `json:"runtime_overlays,omitempty" warewulf:"runtime overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"refresh" field:"negatable" check:"label" max:"64" applied:"nodeHasItsSettings" doc:"overlays to apply at boot and to refresh while the node runs"`
 	BMC             BMC                 `json:"bmc,omitzero" warewulf:"ipmi"`
-	Tags            map[string]string   `json:"tags,omitempty" warewulf:"tags" needs:"refresh" applied:"nodeHasItsSettings" doc:"text for templates"`
-	Resources       map[string]Resource `json:"resources,omitempty" warewulf:"resources" needs:"refresh" applied:"nodeHasItsSettings" doc:"any value, for templates"`
-	Disks           []Disk              `json:"disks,omitempty" warewulf:"disks"`
-	Filesystems     []Filesystem        `json:"filesystems,omitempty" warewulf:"filesystems"`
-	Rack            string              `json:"rack,omitempty" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
-	SwitchPort      string              `json:"switch_port,omitempty" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT as a DHCP relay agent names it, by which a new machine is found; samara node unknown shows it"` //nolint:lll // a tag cannot be folded
+	Tags            map[string]string   `json:"tags,omitempty" warewulf:"tags" needs:"refresh" max:"128" applied:"nodeHasItsSettings" doc:"text for templates"`
+	Resources       map[string]Resource `json:"resources,omitempty" warewulf:"resources" needs:"refresh" max:"256" applied:"nodeHasItsSettings" doc:"any value, for templates"`
+	Disks           []Disk              `json:"disks,omitempty" warewulf:"disks" max:"64"`
+	Filesystems     []Filesystem        `json:"filesystems,omitempty" warewulf:"filesystems" max:"64"`
+	Rack            string              `json:"rack,omitempty" check:"name" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
+	SwitchPort      string              `json:"switch_port,omitempty" check:"text" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT as a DHCP relay agent names it, by which a new machine is found; samara node unknown shows it"`
 	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
-	Group           string              `json:"group,omitempty" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
+	Group           string              `json:"group,omitempty" check:"name" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
 	Kexec           *bool               `json:"kexec,omitempty" applied:"rolloutOutlivesTheLeader" doc:"whether samara reboot and rollouts start the next kernel without the firmware; default: false"`
-	Drain           string              `json:"drain,omitempty" redact:"command" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"` //nolint:lll // a tag cannot be folded
-	Undrain         string              `json:"undrain,omitempty" redact:"command" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`    //nolint:lll // a tag cannot be folded
+	Drain           string              `json:"drain,omitempty" redact:"command" check:"command" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"`
+	Undrain         string              `json:"undrain,omitempty" redact:"command" check:"command" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`
 	Hardware        Hardware            `json:"hardware,omitzero"`
-	Checks          map[string]string   `json:"checks,omitempty" redact:"command" needs:"reboot" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"` //nolint:lll // a tag cannot be folded
-	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
+	Checks          map[string]string   `json:"checks,omitempty" redact:"command" needs:"reboot" max:"32" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
+	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" check:"duration=1h" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
 
-	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"` //nolint:lll // a tag cannot be folded
+	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" values:"report,repair" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"`
 
-	Arch string `json:"arch,omitempty" since:"3" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"` //nolint:lll // a tag cannot be folded
+	Arch string `json:"arch,omitempty" since:"3" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"`
 
-	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface or a failed unit, or quarantine the node; default: report"` //nolint:lll // a tag cannot be folded
-	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`            //nolint:lll // a tag cannot be folded
+	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" values:"report,quarantine" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface or a failed unit, or quarantine the node; default: report"`
+	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`
 
-	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`                        //nolint:lll // a tag cannot be folded
-	ScratchWipe *bool  `json:"scratch_wipe,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"whether to empty /scratch at each boot, and to erase whatever else its disks hold; default: false"`          //nolint:lll // a tag cannot be folded
-	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`                            //nolint:lll // a tag cannot be folded
-	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`             //nolint:lll // a tag cannot be folded
-	CacheSize   string `json:"cache_size,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"size of the image cache, and of the writable layer beside it; default: a quarter of the disk, at most 100GiB"` //nolint:lll // a tag cannot be folded
-	RAID        []RAID `json:"raid,omitempty" since:"6"`
+	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`
+	ScratchWipe *bool  `json:"scratch_wipe,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"whether to empty /scratch at each boot, and to erase whatever else its disks hold; default: false"`
+	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`
+	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`
+	CacheSize   string `json:"cache_size,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"size of the image cache, and of the writable layer beside it; default: a quarter of the disk, at most 100GiB"`
+	RAID        []RAID `json:"raid,omitempty" since:"6" max:"16"`
 
-	PrefetchRAM *bool `json:"prefetch_ram,omitempty" since:"6" needs:"refresh" applied:"imageIsPrefetched" doc:"whether a node without a cache may hold the next image in RAM while jobs run; default: false"` //nolint:lll // a tag cannot be folded
+	PrefetchRAM *bool `json:"prefetch_ram,omitempty" since:"6" needs:"refresh" applied:"imageIsPrefetched" doc:"whether a node without a cache may hold the next image in RAM while jobs run; default: false"`
 
-	HostsFile HostsFile `json:"hosts_file,omitempty" since:"8" needs:"refresh" applied:"TestHostsFileFollowsItsSettings" doc:"nodes in /etc/hosts: all, or own, which leaves the others to DNS; default: all"` //nolint:lll // a tag cannot be folded
+	HostsFile HostsFile `json:"hosts_file,omitempty" since:"8" needs:"refresh" values:"all,own" applied:"TestHostsFileFollowsItsSettings" doc:"nodes in /etc/hosts: all, or own, which leaves the others to DNS; default: all"`
 
-	SecureBoot  *bool           `json:"secure_boot,omitempty" since:"9" needs:"reboot" applied:"TestTrustedBoot" doc:"whether to boot by the image's signed shim and GRUB, as Secure Boot needs; default: false"` //nolint:lll // a tag cannot be folded
-	Attestation AttestationMode `json:"attestation,omitempty" since:"9" needs:"reboot" applied:"TestTrustedBoot" doc:"whether the node's TPM must vouch for each boot: off, log or require; default: off"`        //nolint:lll // a tag cannot be folded
+	SecureBoot  *bool           `json:"secure_boot,omitempty" since:"9" needs:"reboot" applied:"TestTrustedBoot" doc:"whether to boot by the image's signed shim and GRUB, as Secure Boot needs; default: false"`
+	Attestation AttestationMode `json:"attestation,omitempty" since:"9" needs:"reboot" values:"off,log,require" applied:"TestTrustedBoot" doc:"whether the node's TPM must vouch for each boot: off, log or require; default: off"`
 
-	Groups []string `json:"groups,omitempty" since:"10" field:"negatable" applied:"TestLabelsSelectNodes" doc:"further groups, beside that of the setting group; ~NAME leaves one that a profile joins"` //nolint:lll // a tag cannot be folded
+	Groups []string `json:"groups,omitempty" since:"10" field:"negatable" check:"name" max:"64" applied:"TestLabelsSelectNodes" doc:"further groups, beside that of the setting group; ~NAME leaves one that a profile joins"`
 
-	ContainerStorage ContainerStorage `json:"container_storage,omitempty" since:"11" needs:"reboot" applied:"TestContainerEngines" doc:"where container engines keep their layers: auto (RAM, or the disk of the root mode disk), scratch, or none to mount nothing; default: auto"` //nolint:lll // a tag cannot be folded
+	ContainerStorage ContainerStorage `json:"container_storage,omitempty" since:"11" needs:"reboot" values:"auto,scratch,none" applied:"TestContainerEngines" doc:"where container engines keep their layers: auto (RAM, or the disk of the root mode disk), scratch, or none to mount nothing; default: auto"`
 
-	FullHostname *bool `json:"full_hostname,omitempty" since:"11" needs:"reboot" applied:"TestHostNameHasItsDomainBySetting" doc:"whether the host name has a domain: that of an alias such as n1.example.org, or of the node's network; default: false"` //nolint:lll // a tag cannot be folded
+	FullHostname *bool `json:"full_hostname,omitempty" since:"11" needs:"reboot" applied:"TestHostNameHasItsDomainBySetting" doc:"whether the host name has a domain: that of an alias such as n1.example.org, or of the node's network; default: false"`
 
-	LegacySoftReboot *bool `json:"legacy_soft_reboot,omitempty" since:"12" applied:"TestLegacySoftReboot" doc:"whether rollouts may use a soft reboot although the node's systemd is older than 254; default: false"` //nolint:lll // a tag cannot be folded
+	LegacySoftReboot *bool `json:"legacy_soft_reboot,omitempty" since:"12" applied:"TestLegacySoftReboot" doc:"whether rollouts may use a soft reboot although the node's systemd is older than 254; default: false"`
 
-	Scheduler Scheduler `json:"scheduler,omitempty" since:"13,kubernetes=17" applied:"TestMaintenanceWaitsForJobs" doc:"slurm or kubernetes, if controllers are to drain the node there and return it; default: none"` //nolint:lll // a tag cannot be folded
+	Scheduler Scheduler `json:"scheduler,omitempty" since:"13,kubernetes=17" values:"slurm,kubernetes,none" applied:"TestMaintenanceWaitsForJobs" doc:"slurm or kubernetes, if controllers are to drain the node there and return it; default: none"`
 
-	After []string `json:"after,omitempty" since:"13" field:"negatable" applied:"TestClusterStopsAndStartsInOrder" doc:"profiles whose nodes must be ready before an operation starts the node, and that stop after it"` //nolint:lll // a tag cannot be folded
+	After []string `json:"after,omitempty" since:"13" field:"negatable" applied:"TestClusterStopsAndStartsInOrder" doc:"profiles whose nodes must be ready before an operation starts the node, and that stop after it"`
 
-	MaxDown string `json:"max_down,omitempty" since:"13" applied:"TestOperationsShareABudget" doc:"of a profile only: how many of its nodes operations may leave down at once, such as 1 or 10%; default: all"` //nolint:lll // a tag cannot be folded
+	MaxDown string `json:"max_down,omitempty" since:"13" applied:"TestOperationsShareABudget" doc:"of a profile only: how many of its nodes operations may leave down at once, such as 1 or 10%; default: all"`
 
-	RackMaxStarting int `json:"rack_max_starting,omitempty" since:"13" applied:"TestClusterStopsAndStartsInOrder" doc:"machines of the node's rack that operations start at a time; the lowest value in a rack applies; default: all"` //nolint:lll // a tag cannot be folded
+	RackMaxStarting int `json:"rack_max_starting,omitempty" since:"13" check:"count" applied:"TestClusterStopsAndStartsInOrder" doc:"machines of the node's rack that operations start at a time; the lowest value in a rack applies; default: all"`
 
-	Repair *bool `json:"repair,omitempty" since:"13" applied:"TestDeadNodeIsRepaired" doc:"whether controllers restart the node when it is dead, stuck or quarantined; default: false"` //nolint:lll // a tag cannot be folded
+	Repair *bool `json:"repair,omitempty" since:"13" applied:"TestDeadNodeIsRepaired" doc:"whether controllers restart the node when it is dead, stuck or quarantined; default: false"`
 
-	BurnIn map[string]string `json:"burn_in,omitempty" redact:"command" since:"13" applied:"TestBurnInPrecedesJobs" doc:"long checks that a new, replaced or repaired machine must pass before it takes jobs"` //nolint:lll // a tag cannot be folded
+	BurnIn map[string]string `json:"burn_in,omitempty" redact:"command" since:"13" applied:"TestBurnInPrecedesJobs" doc:"long checks that a new, replaced or repaired machine must pass before it takes jobs"`
 
-	BurnInTimeout string `json:"burn_in_timeout,omitempty" since:"13" applied:"TestBurnInPrecedesJobs" doc:"time that each of these checks has; default: 24h"` //nolint:lll // a tag cannot be folded
+	BurnInTimeout string `json:"burn_in_timeout,omitempty" since:"13" check:"duration=168h" applied:"TestBurnInPrecedesJobs" doc:"time that each of these checks has; default: 24h"`
 
-	Firmware map[string]string `json:"firmware,omitempty" since:"15" applied:"TestBaselineIsChecked" doc:"firmware versions that the machine must have, by name: bios, bmc, microcode or the model of a part"` //nolint:lll // a tag cannot be folded
+	Firmware map[string]string `json:"firmware,omitempty" since:"15" applied:"TestBaselineIsChecked" doc:"firmware versions that the machine must have, by name: bios, bmc, microcode or the model of a part"`
 
-	BIOS map[string]string `json:"bios,omitempty" since:"15" applied:"TestBaselineIsChecked" doc:"BIOS settings that the machine must have, by their names in Redfish; only a rollout writes them"` //nolint:lll // a tag cannot be folded
+	BIOS map[string]string `json:"bios,omitempty" since:"15" applied:"TestBaselineIsChecked" doc:"BIOS settings that the machine must have, by their names in Redfish; only a rollout writes them"`
 
-	OnMismatch FaultMode `json:"on_mismatch,omitempty" since:"15" applied:"TestBaselineIsChecked" doc:"report a machine that differs from the settings firmware and bios, or quarantine it; default: report"` //nolint:lll // a tag cannot be folded
+	OnMismatch FaultMode `json:"on_mismatch,omitempty" since:"15" values:"report,quarantine" applied:"TestBaselineIsChecked" doc:"report a machine that differs from the settings firmware and bios, or quarantine it; default: report"`
 
 	// Zeros are the sorted paths of the numbers that are set to 0, and so override the values of profiles. Any other
 	// number that is 0 is not set. Node.Set keeps the list up to date.
@@ -117,6 +119,8 @@ const (
 
 // An Interface is a network interface of a node. Any of them may be the one it boots from. Its name is "default" on a node
 // with one interface.
+//
+//nolint:lll // a tag cannot be folded
 type Interface struct {
 	Name     string            `json:"name"`
 	MAC      MAC               `json:"mac,omitzero" warewulf:"hwaddr" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"hardware address"`
@@ -125,37 +129,37 @@ type Interface struct {
 	Device   string            `json:"device,omitempty" warewulf:"device" needs:"reboot" applied:"nodeHasItsSettings" doc:"name of the kernel's network device"`
 	Netmask  Netmask           `json:"netmask,omitempty" warewulf:"netmask" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 netmask; default: that of the network"`
 	Gateway  netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 gateway"`
-	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address; the node can boot with one in a network of the cluster"` //nolint:lll // a tag cannot be folded
-	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`                 //nolint:lll // a tag cannot be folded
+	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address; the node can boot with one in a network of the cluster"`
+	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`
 	Gateway6 netip.Addr        `json:"gateway6,omitzero" warewulf:"gateway6" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv6 gateway"`
 	MTU      int               `json:"mtu,omitempty" warewulf:"mtu" needs:"reboot" applied:"nodeHasItsSettings" doc:"largest packet, in bytes; default: the driver's"`
 	OnBoot   *bool             `json:"onboot,omitempty" warewulf:"onboot" needs:"reboot" applied:"nodeHasItsSettings" doc:"whether to bring the interface up at boot; default: true"`
-	Tags     map[string]string `json:"tags,omitempty" warewulf:"tags" needs:"reboot" applied:"nodeHasItsSettings" doc:"text for templates, such as DNS1, master, vlan_id"`
+	Tags     map[string]string `json:"tags,omitempty" warewulf:"tags" needs:"reboot" max:"128" applied:"nodeHasItsSettings" doc:"text for templates, such as DNS1, master, vlan_id"`
 
-	Aliases []string `json:"aliases,omitempty" since:"8" needs:"refresh" field:"node-only" applied:"TestHostsFileFollowsItsSettings" doc:"further host names of its addresses"` //nolint:lll // a tag cannot be folded
+	Aliases []string `json:"aliases,omitempty" since:"8" needs:"refresh" field:"node-only" applied:"TestHostsFileFollowsItsSettings" doc:"further host names of its addresses"`
 }
 
 // A BMC is a node's baseboard management controller.
+//
+//nolint:lll // a tag cannot be folded
 type BMC struct {
 	Address     netip.Addr        `json:"address,omitzero" warewulf:"ipaddr" field:"node-only" applied:"TestRedfishSwitchesMachines" doc:"IPv4 or IPv6 address of the BMC"`
-	Netmask     Netmask           `json:"netmask,omitempty" warewulf:"netmask" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"netmask of its network, for bmc.write, ranges of addresses and templates"` //nolint:lll // a tag cannot be folded
-	Gateway     netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"gateway of its network, for bmc.write, ranges of addresses and templates"`  //nolint:lll // a tag cannot be folded
+	Netmask     Netmask           `json:"netmask,omitempty" warewulf:"netmask" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"netmask of its network, for bmc.write, ranges of addresses and templates"`
+	Gateway     netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"gateway of its network, for bmc.write, ranges of addresses and templates"`
 	User        string            `json:"user,omitempty" warewulf:"username" applied:"TestRedfishSwitchesMachines" doc:"user name"`
 	Password    Secret            `json:"password,omitzero" warewulf:"password" applied:"TestRedfishSwitchesMachines" doc:"password, which is never shown"` // in an Edit nil keeps the present one, and an empty one removes it
 	Port        int               `json:"port,omitempty" warewulf:"port" applied:"TestRedfishSwitchesMachines" doc:"port; default: the driver's"`
 	Driver      string            `json:"driver,omitempty" warewulf:"interface" applied:"TestRedfishSwitchesMachines" doc:"protocol: lanplus (IPMI 2.0), lan (IPMI 1.5), redfish, or wol for Wake-on-LAN without a BMC; default: lanplus"`
 	Certificate string            `json:"certificate,omitempty" field:"node-only" applied:"TestRedfishSwitchesMachines" doc:"SHA-256 fingerprint of the certificate of a Redfish BMC; default: a CA that the controllers trust must have signed it"`
-	VLAN        int               `json:"vlan,omitempty" warewulf:"tags.vlan" applied:"bmcIsConfigured" doc:"VLAN ID that bmc.write sets; default: the BMC keeps its own"` //nolint:lll // a tag cannot be folded
+	VLAN        int               `json:"vlan,omitempty" warewulf:"tags.vlan" applied:"bmcIsConfigured" doc:"VLAN ID that bmc.write sets; default: the BMC keeps its own"`
 	EscapeChar  string            `json:"escape_char,omitempty" warewulf:"escapechar" applied:"TestConsoleEndsWithTheEscapeCharacter" doc:"character that ends a serial console; default: ~"`
 	Console     *bool             `json:"console,omitempty" applied:"TestControllersLogAConsole" doc:"whether a controller logs the serial console all the time; default: false, only while somebody reads it"`
-	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" applied:"bmcIsConfigured" doc:"whether the node writes address, VLAN and user into its BMC at boot; default: false"` //nolint:lll // a tag cannot be folded
+	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" applied:"bmcIsConfigured" doc:"whether the node writes address, VLAN and user into its BMC at boot; default: false"`
 	Template    string            `json:"template,omitempty" warewulf:"template" applied:"TestSiteProgramSwitchesMachines" doc:"program in /etc/samara/power on the controllers that switches the machine, in place of a protocol"`
-	Tags        map[string]string `json:"tags,omitempty" warewulf:"tags" applied:"TestTemplatesReadTheTagsOfABMC" doc:"text for templates"` //nolint:lll // a tag cannot be folded
+	Tags        map[string]string `json:"tags,omitempty" warewulf:"tags" max:"128" applied:"TestTemplatesReadTheTagsOfABMC" doc:"text for templates"`
 
-	//nolint:lll // a tag cannot be folded
 	System string `json:"system,omitempty" since:"3" field:"node-only" applied:"TestTwoHostsAreToldApart" doc:"ID of the node's system in a Redfish BMC; default: the only host, or the one with its MAC address"`
 
-	//nolint:lll // a tag cannot be folded
 	Channel int `json:"channel,omitempty" since:"11" needs:"reboot" applied:"bmcIsConfigured" doc:"IPMI channel of the LAN port that bmc.write sets up; default: the one in the address's subnet, or else the lowest"`
 }
 
@@ -173,7 +177,7 @@ const (
 type Disk struct {
 	Device     string      `json:"device"` // its path, such as /dev/sda, or a DiskSelector for any number of disks
 	WipeTable  *bool       `json:"wipe_table,omitempty" warewulf:"wipe_table" needs:"reboot" applied:"disksAreSetUp" doc:"whether to replace the partition table"`
-	Partitions []Partition `json:"partitions,omitempty" warewulf:"partitions"`
+	Partitions []Partition `json:"partitions,omitempty" warewulf:"partitions" max:"128"`
 }
 
 // A Partition is one partition of a Disk. Its fields have the meaning that Ignition gives them.

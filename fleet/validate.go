@@ -5,9 +5,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 )
@@ -34,96 +34,84 @@ const (
 func (s Settings) check() error { return s.checkWith(Resource.check) }
 
 // checkWith is check with a function that validates one resource.
+//
+// The state stores the text of a refusal, so every release must report the same one of several errors. That is why
+// some settings are named here although their tags have the rule. Any other setting is checked last, and needs no line.
 func (s Settings) checkWith(checkResource func(Resource) error) error {
-	for _, one := range [...]struct {
-		what, value string
-		check       func(what, value string) error
-	}{
-		{"cluster", s.Cluster, CheckLabel},
-		{"primary network", s.PrimaryNetwork, CheckName},
-		{"kernel version", s.KernelVersion, checkWord},
-		{"init", s.Init, checkPath},
-		{"rack", s.Rack, CheckName},
-		{"switch port", s.SwitchPort, func(what, value string) error { return checkText(what, value, 256) }},
-		{"group", s.Group, CheckName},
-	} {
-		if one.value == "" {
-			continue
+	v := reflect.ValueOf(&s).Elem()
+	tagsErr := settingFields.check(v)
+	byTags := func(names ...string) (err error) {
+		if tagsErr == nil {
+			return nil
 		}
-		if err := one.check(one.what, one.value); err != nil {
-			return inField(strings.ReplaceAll(one.what, " ", "_"), err)
+		for _, name := range names {
+			err = cmp.Or(err, settingFields.named(name).checkIn(v))
 		}
-	}
-	switch d, isDuration := s.SeedAfterBoot.Duration(); {
-	case !slices.Contains([]RootMode{"", RootOverlay, RootTmpfs, RootDisk}, s.Root):
-		return inField("root", fmt.Errorf("%w value %.40q: want overlay, tmpfs or disk", ErrInvalid, string(s.Root)))
-	case !slices.Contains([]DriftMode{"", DriftReport, DriftRepair}, s.Drift):
-		return inField("drift", fmt.Errorf("%w value %.40q: want report or repair", ErrInvalid, string(s.Drift)))
-	case !slices.Contains([]AttestationMode{"", AttestationOff, AttestationLog, AttestationRequire}, s.Attestation):
-		return inField("attestation", fmt.Errorf("%w value %.40q: want off, log or require", ErrInvalid, s.Attestation))
-	case !slices.Contains([]HostsFile{"", HostsAll, HostsOwn}, s.HostsFile):
-		return inField("hosts_file", fmt.Errorf("%w value %.40q: want all or own", ErrInvalid, s.HostsFile))
-	case !slices.Contains([]ContainerStorage{"", ContainersAuto, ContainersScratch, ContainersNone}, s.ContainerStorage):
-		return inField("container_storage",
-			fmt.Errorf("%w value %.40q: want auto, scratch or none", ErrInvalid, s.ContainerStorage))
-	case s.Arch != "" && CheckArch(s.Arch) != nil:
-		return inField("arch", CheckArch(s.Arch))
-	case s.UploadLimit != 0 && s.UploadLimit < MinUpload:
-		return inField("upload_limit", fmt.Errorf("%w limit of %d bytes per second: want at least %d", ErrInvalid, s.UploadLimit, MinUpload))
-	case !slices.Contains([]SeedAfterBoot{"", SeedAlways, SeedNever, SeedUntilRollout}, s.SeedAfterBoot) && (!isDuration || d <= 0):
-		return inField("seed_after_boot", fmt.Errorf("%w value %.80q: want always, never, until-rollout-done or a duration like 30m", ErrInvalid, string(s.SeedAfterBoot)))
-	}
-	for _, one := range [...]struct {
-		field string
-		err   error
-	}{
-		{"image", s.Image.check()},
-		{"kernel_args", checkKernelArgs(s.KernelArgs)},
-		{"system_overlays", checkOverlays("system overlay", s.SystemOverlays)},
-		{"runtime_overlays", checkOverlays("runtime overlay", s.RuntimeOverlays)},
-		{"interfaces", checkInterfaces(s.Interfaces)},
-		{"bmc", s.BMC.check()},
-		{"tags", checkTags(s.Tags)},
-		{"resources", checkResources(s.Resources, checkResource)},
-		{"disks", checkDisks(s.Disks)},
-		{"filesystems", checkFilesystems(s.Filesystems)},
-		{"raid", checkRAIDs(s.RAID)},
-		{"hardware", s.Hardware.check()},
-		{"groups", checkGroups(s.Groups)},
-	} {
-		if one.err != nil {
-			return inField(one.field, one.err)
-		}
-	}
-	if err := s.checkDiskShortcuts(); err != nil {
 		return err
 	}
-	if err := s.checkOperations(); err != nil {
-		return err
-	}
-	return cmp.Or(s.checkCommands(), s.checkBaseline())
+	return cmp.Or(
+		byTags("cluster", "primary_network", "kernel_version", "init", "rack", "switch_port", "group"),
+		byTags("root", "drift", "attestation", "hosts_file", "container_storage"),
+		inField("arch", checkIfSet(s.Arch, CheckArch)),
+		s.checkSeeding(),
+		inField("image", s.Image.check()),
+		inField("kernel_args", checkKernelArgs(s.KernelArgs)),
+		byTags("system_overlays", "runtime_overlays"),
+		inField("interfaces", checkInterfaces(s.Interfaces)),
+		inField("bmc", s.BMC.check()),
+		inField("tags", checkTags(s.Tags)),
+		inField("resources", checkResources(s.Resources, checkResource)),
+		inField("disks", checkDisks(s.Disks)),
+		inField("filesystems", checkFilesystems(s.Filesystems)),
+		inField("raid", checkRAIDs(s.RAID)),
+		inField("hardware.gpu_files", checkText("device files", s.Hardware.GPUFiles, MaxTag)),
+		byTags("hardware", "groups"),
+		inField("scratch", checkIfSet(unlessNone(s.Scratch), checkDiskSelector)),
+		inField("swap", checkIfSet(unlessNone(s.Swap), checkSize)),
+		inField("cache", checkIfSet(unlessNone(s.Cache), checkDiskSelector)),
+		inField("cache_size", checkIfSet(s.CacheSize, checkSize)),
+		inField("max_down", checkIfSet(s.MaxDown, checkBudget)),
+		byTags("scheduler"),
+		inField("after", checkProfileNames(s.After)),
+		byTags("rack_max_starting", "burn_in_timeout"),
+		inField("burn_in", checkNamedCommands(s.BurnIn)),
+		byTags("drain", "undrain", "check_timeout"),
+		inField("check_interval", checkIfSet(s.CheckInterval, checkHealthInterval)),
+		byTags("on_fault"),
+		inField("checks", checkNamedCommands(s.Checks)),
+		byTags("on_mismatch"),
+		s.checkBaseline(),
+		tagsErr,
+	)
 }
 
-func checkOverlays(what string, names []string) error {
-	if len(names) > MaxOverlays {
-		return fmt.Errorf("%w %ss: %d, at most %d", ErrInvalid, what, len(names), MaxOverlays)
+// checkIfSet validates a setting that may be "".
+func checkIfSet(value string, check func(string) error) error {
+	if value == "" {
+		return nil
 	}
-	for _, name := range names {
-		if err := CheckLabel(what, strings.TrimPrefix(name, "~")); err != nil {
-			return err
+	return check(value)
+}
+
+// checkEntries returns the first error of a map's entries. It sorts them, so that every replica gives the same reason.
+func checkEntries[V any](m map[string]V, check func(key string, value V) error) error {
+	for _, key := range sortedKeys(m) {
+		if err := check(key, m[key]); err != nil {
+			return inField(pathKey(key), err)
 		}
 	}
 	return nil
 }
 
-func checkGroups(names []string) error {
-	if len(names) > MaxGroups {
-		return fmt.Errorf("%w groups: %d, at most %d", ErrInvalid, len(names), MaxGroups)
+func (s Settings) checkSeeding() error {
+	if s.UploadLimit != 0 && s.UploadLimit < MinUpload {
+		return inField("upload_limit", fmt.Errorf("%w limit of %d bytes per second: want at least %d",
+			ErrInvalid, s.UploadLimit, MinUpload))
 	}
-	for _, name := range names {
-		if err := CheckName("group", strings.TrimPrefix(name, "~")); err != nil {
-			return err
-		}
+	isWord := slices.Contains([]SeedAfterBoot{"", SeedAlways, SeedNever, SeedUntilRollout}, s.SeedAfterBoot)
+	if d, _ := s.SeedAfterBoot.Duration(); !isWord && d <= 0 {
+		return inField("seed_after_boot", fmt.Errorf(
+			"%w value %.80q: want always, never, until-rollout-done or a duration like 30m", ErrInvalid, s.SeedAfterBoot))
 	}
 	return nil
 }
@@ -243,45 +231,27 @@ func (b BMC) check() error {
 }
 
 func checkTags(tags map[string]string) error {
-	if len(tags) == 0 {
-		return nil
-	}
 	if len(tags) > MaxTags {
 		return fmt.Errorf("%w tags: %d, at most %d", ErrInvalid, len(tags), MaxTags)
 	}
-	for _, key := range slices.Sorted(maps.Keys(tags)) { // sorted, so that every replica gives the same reason
-		err := CheckLabel("tag", key)
-		if err == nil {
-			err = checkText("tag "+key, strings.ReplaceAll(tags[key], "\n", " "), MaxTag) // it may have several lines
-		}
-		if err != nil {
-			return inField(pathKey(key), err)
-		}
-	}
-	return nil
+	return checkEntries(tags, func(key, lines string) error {
+		return cmp.Or(CheckLabel("tag", key), checkText("tag "+key, strings.ReplaceAll(lines, "\n", " "), MaxTag))
+	})
 }
 
 func checkResources(resources map[string]Resource, check func(Resource) error) error {
-	if len(resources) == 0 {
-		return nil
-	}
 	if len(resources) > MaxResources {
 		return fmt.Errorf("%w resources: %d, at most %d", ErrInvalid, len(resources), MaxResources)
 	}
 	total := 0
-	for _, name := range slices.Sorted(maps.Keys(resources)) {
-		if err := CheckLabel("resource", name); err != nil {
-			return inField(pathKey(name), err)
-		}
-		if err := check(resources[name]); err != nil {
-			return inField(pathKey(name), err)
-		}
-		total += len(resources[name])
-	}
-	if total > maxResourceBytes {
+	err := checkEntries(resources, func(name string, r Resource) error {
+		total += len(r)
+		return cmp.Or(CheckLabel("resource", name), check(r))
+	})
+	if err == nil && total > maxResourceBytes {
 		return fmt.Errorf("%w resources: %d bytes in all, at most %d", ErrInvalid, total, maxResourceBytes)
 	}
-	return nil
+	return err
 }
 
 func checkDisks(disks []Disk) error {

@@ -248,11 +248,7 @@ func (f *structField) setKey(s *Setter, v reflect.Value, path []string, text str
 // checkGrowth refuses more items for a map or a list of structs that has more than twice its limit, which leaves room
 // to set new items before the old ones are unset. The exact limit is checked with the whole object.
 func (f *structField) checkGrowth(items int) error {
-	limit := map[string]int{
-		"tags": MaxTags, "resources": MaxResources, "checks": MaxChecks, "interfaces": MaxInterfaces,
-		"disks": MaxDisks, "partitions": MaxPartitions, "filesystems": MaxFilesystems, "raid": maxRAIDs,
-	}[f.name]
-	if limit = cmp.Or(limit, MaxBaseline); items > 2*limit {
+	if limit := cmp.Or(f.maxItems, MaxBaseline); items > 2*limit {
 		return fmt.Errorf("%w %s: too many, at most %d; set fewer", ErrInvalid, f.name, limit)
 	}
 	return nil
