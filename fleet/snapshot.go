@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"slices"
 )
 
 // snapshotHead is the first line of every snapshot.
@@ -74,86 +76,14 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	enc := json.NewEncoder(b)
 	err := enc.Encode(snapshotHead{snapshotMagic, s.Format(), draftOf(s.Format(), Drafts)})
 	records := 0
-	put := func(r snapshotRecord) {
-		if err == nil {
-			err = enc.Encode(r)
-		}
-		records++
-	}
-	if s.cluster != nil {
-		put(snapshotRecord{Cluster: s.cluster})
-	}
-	for n := range s.networks.all() {
-		put(snapshotRecord{Network: n})
-	}
-	for i := range s.images.all() {
-		put(snapshotRecord{Image: &i})
-	}
-	for p := range s.profiles.all() {
-		put(snapshotRecord{Profile: p})
-	}
-	for n := range s.nodes.all() {
-		put(snapshotRecord{Node: n})
-	}
-	for o := range s.overlays.all() {
-		put(snapshotRecord{Overlay: o})
-	}
-	for f := range s.secrets.all() {
-		put(snapshotRecord{Secret: &f})
-	}
-	for p := range s.oldSecrets.all() {
-		put(snapshotRecord{PreviousSecret: &p})
-	}
-	for t := range s.tokens.all() {
-		put(snapshotRecord{Token: &t})
-	}
-	for u := range s.users.all() {
-		put(snapshotRecord{User: u})
-	}
-	for r := range s.rollouts.all() {
-		put(snapshotRecord{Rollout: r})
-	}
-	for h := range s.holds.all() {
-		put(snapshotRecord{Hold: &h})
-	}
-	for p := range s.prefetches.all() {
-		put(snapshotRecord{Prefetch: &p})
-	}
-	for _, one := range s.silences {
-		put(snapshotRecord{Silence: &one})
-	}
-	for w := range s.wipes.all() {
-		put(snapshotRecord{Wipe: w})
-	}
-	for w := range s.webhooks.all() {
-		put(snapshotRecord{Webhook: w})
-	}
-	for l := range s.bmcLeases.all() {
-		put(snapshotRecord{BMCLease: &l})
-	}
-	for t := range s.tpms.all() {
-		put(snapshotRecord{TPM: t})
-	}
-	for m := range s.maintenance.all() {
-		put(snapshotRecord{Maintenance: m})
-	}
-	for m := range s.machines.all() {
-		put(snapshotRecord{Machine: m})
-	}
-	if s.sso != nil {
-		put(snapshotRecord{SSO: s.sso})
-	}
-	if s.kubernetes != nil {
-		put(snapshotRecord{Kubernetes: s.kubernetes})
-	}
-	for o := range s.outcomes.all() {
-		put(snapshotRecord{Outcome: o})
-	}
-	if s.history.since != 0 {
-		put(snapshotRecord{History: &historyHead{s.history.since}})
-	}
-	for r := range s.history.records.all() {
-		put(snapshotRecord{Change: &r.Record})
+	var rec snapshotRecord
+	for _, c := range s.collections(&rec) {
+		c.write(func() {
+			if err == nil {
+				err = enc.Encode(&rec)
+			}
+			records++
+		})
 	}
 	if err == nil {
 		err = enc.Encode(snapshotRecord{End: &snapshotEnd{s.rev, records}})
@@ -223,8 +153,10 @@ func readRecords(r io.Reader, format int) (State, error) {
 	var s State
 	dec := json.NewDecoder(r)
 	dec.DisallowUnknownFields()
+	var rec snapshotRecord
+	collections := s.collections(&rec)
 	for records := 0; ; records++ {
-		var rec snapshotRecord
+		rec = snapshotRecord{}
 		if err := dec.Decode(&rec); err != nil {
 			return s, fmt.Errorf("after %d records: %w", records, err)
 		}
@@ -238,87 +170,127 @@ func readRecords(r io.Reader, format int) (State, error) {
 			s.rev = rec.End.Revision
 			return s.indexHolds()
 		}
-		var err error
-		if s, err = s.load(rec); err != nil {
+		if err := s.checkRecord(rec); err != nil {
 			return s, fmt.Errorf("record %d: %w", records+1, err)
+		}
+		at := slices.IndexFunc(collections, func(c collection) bool { return c.isSet() })
+		collections[at].load()
+	}
+}
+
+// A collection connects one kind of object in a state with its field in a snapshotRecord.
+type collection struct {
+	write func(emit func()) // sets the field to each object in turn, and calls emit
+	isSet func() bool       // reports whether the field is set
+	load  func()            // adds the object in the field to the state
+}
+
+// collections returns all that a snapshot holds of s, in the order of its lines. Each line passes through r.
+// Loading rebuilds the indexes that snapshots leave out.
+func (s *State) collections(r *snapshotRecord) []collection {
+	var head *historyHead
+	if s.history.since != 0 {
+		head = &historyHead{s.history.since}
+	}
+	return []collection{
+		collect(&r.Cluster, ifSet(s.cluster), func(c *Cluster) { s.cluster = c }),
+		collect(&r.Network, s.networks.all(), func(n *Network) { store(&s.networks, n.Name, n) }),
+		collect(&r.Image, pointers(s.images.all()), func(i *Image) { store(&s.images, i.Name, *i) }),
+		collect(&r.Profile, s.profiles.all(), func(p *Profile) { store(&s.profiles, p.Name, p) }),
+		collect(&r.Node, s.nodes.all(), func(n *Node) {
+			*s = s.indexAddresses(*n).indexProfiles(*n).indexDiscoverable(*n).indexPassword(*n).withNode(n.Name, n)
+		}),
+		collect(&r.Overlay, s.overlays.all(), func(o *Overlay) { store(&s.overlays, o.Name, o) }),
+		collect(&r.Secret, pointers(s.secrets.all()), func(f *SecretFile) { store(&s.secrets, f.Path, *f) }),
+		collect(&r.PreviousSecret, pointers(s.oldSecrets.all()), func(p *PreviousSecret) {
+			store(&s.oldSecrets, p.Path, *p)
+		}),
+		collect(&r.Token, pointers(s.tokens.all()), func(t *JoinToken) { store(&s.tokens, t.ID, *t) }),
+		collect(&r.User, s.users.all(), func(u *User) { store(&s.users, u.Name, u) }),
+		collect(&r.Rollout, s.rollouts.all(), func(r *Rollout) { store(&s.rollouts, r.Name, r) }),
+		collect(&r.Hold, pointers(s.holds.all()), func(h *hold) { store(&s.holds, h.Node, *h) }),
+		collect(&r.Prefetch, pointers(s.prefetches.all()), func(p *Prefetch) { store(&s.prefetches, p.Node, *p) }),
+		collect(&r.Silence, pointers(slices.Values(s.silences)), func(v *Silence) { s.silences = append(s.silences, *v) }),
+		collect(&r.Wipe, s.wipes.all(), func(w *Wipe) { *s = s.putWipe(*w) }),
+		collect(&r.Webhook, s.webhooks.all(), func(w *Webhook) { store(&s.webhooks, w.Name, w) }),
+		collect(&r.BMCLease, pointers(s.bmcLeases.all()), func(l *BMCLease) { *s = s.putLease(*l) }),
+		collect(&r.TPM, s.tpms.all(), func(t *EnrolledTPM) { *s = s.putTPM(*t) }),
+		collect(&r.Maintenance, s.maintenance.all(), func(m *Maintenance) { *s = s.putMaintenance(*m) }),
+		collect(&r.Machine, s.machines.all(), func(m *Machine) { *s = s.putMachine(*m) }),
+		collect(&r.SSO, ifSet(s.sso), func(sso *SSO) { s.sso = sso }),
+		collect(&r.Kubernetes, ifSet(s.kubernetes), func(k *Kubernetes) { s.kubernetes = k }),
+		collect(&r.Outcome, s.outcomes.all(), func(o *Outcome) { s.outcomes = s.outcomes.add(o) }),
+		collect(&r.History, ifSet(head), func(h *historyHead) { s.history.since = h.Since }),
+		collect(&r.Change, s.history.changes, func(c *Record) { s.history = s.history.add(newHistoryRecord(*c)) }),
+	}
+}
+
+// collect returns the collection for a field of a snapshotRecord. all yields its objects, and put stores one.
+func collect[T any](field **T, all iter.Seq[*T], put func(*T)) collection {
+	return collection{
+		write: func(emit func()) {
+			for object := range all {
+				*field = object
+				emit()
+			}
+			*field = nil
+		},
+		isSet: func() bool { return *field != nil },
+		load:  func() { put(*field) },
+	}
+}
+
+// store replaces a tree with one that has v under a name.
+func store[T any](t *tree[T], name string, v T) { *t = t.put([]byte(name), v) }
+
+// ifSet yields p, unless it is nil.
+func ifSet[T any](p *T) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		if p != nil {
+			yield(p)
 		}
 	}
 }
 
-// load puts one record of a snapshot into s, and rebuilds the indexes that snapshots leave out. It does not check objects as
-// a change does: a rule that came later must not make an old snapshot unreadable.
-func (s State) load(rec snapshotRecord) (State, error) {
+// pointers yields a pointer to a copy of each value.
+func pointers[T any](all iter.Seq[T]) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		all(func(v T) bool { return yield(&v) })
+	}
+}
+
+// changes yields the records of h, the oldest first.
+func (h history) changes(yield func(*Record) bool) {
+	for r := range h.records.all() {
+		if !yield(&r.Record) {
+			return
+		}
+	}
+}
+
+// checkRecord refuses a record that would corrupt s. It does not check objects as a change does: a rule that came later
+// must not make an old snapshot unreadable.
+func (s State) checkRecord(rec snapshotRecord) error {
 	switch {
-	case rec.Cluster != nil:
-		s.cluster = rec.Cluster
-	case rec.Network != nil:
-		s.networks = s.networks.put([]byte(rec.Network.Name), rec.Network)
+	case rec == snapshotRecord{}:
+		return errors.New("empty")
 	case rec.Image != nil:
 		if _, ok := rec.Image.Version(rec.Image.Current); !ok {
-			return s, fmt.Errorf("image %q without a current version", rec.Image.Name)
+			return fmt.Errorf("image %q without a current version", rec.Image.Name)
 		}
-		s.images = s.images.put([]byte(rec.Image.Name), *rec.Image)
-	case rec.Profile != nil:
-		s.profiles = s.profiles.put([]byte(rec.Profile.Name), rec.Profile)
-	case rec.Node != nil:
-		s = s.indexAddresses(*rec.Node).indexProfiles(*rec.Node).indexDiscoverable(*rec.Node).indexPassword(*rec.Node)
-		s = s.withNode(rec.Node.Name, rec.Node)
-	case rec.Overlay != nil:
-		s.overlays = s.overlays.put([]byte(rec.Overlay.Name), rec.Overlay)
-	case rec.Secret != nil:
-		s.secrets = s.secrets.put([]byte(rec.Secret.Path), *rec.Secret)
-	case rec.PreviousSecret != nil:
-		s.oldSecrets = s.oldSecrets.put([]byte(rec.PreviousSecret.Path), *rec.PreviousSecret)
 	case rec.Token != nil:
-		if err := checkID("token", rec.Token.ID); err != nil {
-			return s, err
-		}
-		s.tokens = s.tokens.put([]byte(rec.Token.ID), *rec.Token)
-	case rec.User != nil:
-		s.users = s.users.put([]byte(rec.User.Name), rec.User)
-	case rec.Rollout != nil:
-		s.rollouts = s.rollouts.put([]byte(rec.Rollout.Name), rec.Rollout)
-	case rec.Hold != nil:
-		s.holds = s.holds.put([]byte(rec.Hold.Node), *rec.Hold)
-	case rec.Prefetch != nil:
-		s.prefetches = s.prefetches.put([]byte(rec.Prefetch.Node), *rec.Prefetch)
-	case rec.Silence != nil:
-		s.silences = append(s.silences, *rec.Silence)
-	case rec.Wipe != nil:
-		s = s.putWipe(*rec.Wipe)
-	case rec.Webhook != nil:
-		s.webhooks = s.webhooks.put([]byte(rec.Webhook.Name), rec.Webhook)
-	case rec.BMCLease != nil:
-		s = s.putLease(*rec.BMCLease)
-	case rec.TPM != nil:
-		s = s.putTPM(*rec.TPM)
-	case rec.Maintenance != nil:
-		s = s.putMaintenance(*rec.Maintenance)
-	case rec.Machine != nil:
-		s = s.putMachine(*rec.Machine)
-	case rec.SSO != nil:
-		s.sso = rec.SSO
-	case rec.Kubernetes != nil:
-		s.kubernetes = rec.Kubernetes
+		return checkID("token", rec.Token.ID)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
-			return s, err
+			return err
 		}
 		if s.outcomes.get(rec.Outcome.ID) != nil {
-			return s, fmt.Errorf("two outcomes of request %s", rec.Outcome.ID)
+			return fmt.Errorf("two outcomes of request %s", rec.Outcome.ID)
 		}
-		s.outcomes = s.outcomes.add(rec.Outcome)
-	case rec.History != nil:
-		s.history.since = rec.History.Since
-	case rec.Change != nil:
-		if s.history.since == 0 || rec.Change.Revision <= s.history.last() {
-			return s, fmt.Errorf("the change at revision %d is out of order", rec.Change.Revision)
-		}
-		s.history = s.history.add(newHistoryRecord(*rec.Change))
-	default:
-		return s, errors.New("empty")
+	case rec.Change != nil && (s.history.since == 0 || rec.Change.Revision <= s.history.last()):
+		return fmt.Errorf("the change at revision %d is out of order", rec.Change.Revision)
 	}
-	return s, nil
+	return nil
 }
 
 // Hash returns the SHA-256 of s's snapshot. Replicas at one revision have one hash.
