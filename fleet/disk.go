@@ -17,9 +17,9 @@ const disksFormat = 6
 type RAID struct {
 	Name    string   `json:"name"`
 	Level   string   `json:"level,omitempty" needs:"reboot" values:"raid0,raid1" applied:"disksAreSetUp" doc:"raid0 or raid1; default: raid0"`
-	Disks   string   `json:"disks,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"disk selector; each disk gives the space that its other partitions leave"`
+	Disks   string   `json:"disks,omitempty" needs:"reboot" suggest:"all,hdd,nvme,ssd" applied:"disksAreSetUp" doc:"disk selector; each disk gives the space that its other partitions leave"`
 	Devices []string `json:"devices,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"paths of members; /dev/disk/by-partlabel/LABEL is every partition with that label"`
-	Wipe    *bool    `json:"wipe,omitempty" needs:"reboot" applied:"disksAreSetUp" doc:"whether to erase members that hold something else, or an incomplete array"`
+	Wipe    *bool    `json:"wipe,omitempty" needs:"reboot" default:"false" applied:"disksAreSetUp" doc:"whether to erase members that hold something else, or an incomplete array"`
 }
 
 // Values of RAID.Level.

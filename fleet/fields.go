@@ -26,6 +26,8 @@ import (
 //	values    the only valid words, separated by commas
 //	check     the rule for any other value: name, label, word, path, text, command, count or duration=LONGEST
 //	max       the most items of a list or map
+//	suggest   words that completion and the dashboard offer, if it has no tag "values"
+//	default   a value with the same effect as none, so that a change between the two needs no reboot
 type Field struct {
 	Path     string    // in JSON, with "*" for a name that users choose: "bmc.user", "interfaces.*.mac", "tags.*"
 	Warewulf string    // the same in Warewulf's nodes.conf; "" if that has no such field

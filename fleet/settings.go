@@ -22,8 +22,8 @@ type Settings struct {
 	Image           ImageRef            `json:"image,omitzero" warewulf:"image name" needs:"reboot" applied:"nodeHasItsSettings" doc:"image to boot"`
 	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" check:"word" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`
 	KernelArgs      []string            `json:"kernel_args,omitempty" warewulf:"kernel.args" needs:"reboot" field:"negatable" applied:"nodeHasItsSettings" doc:"words to append to the kernel command line"`
-	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" check:"path" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
-	Root            RootMode            `json:"root,omitempty" warewulf:"root" since:"disk=6" needs:"reboot" values:"overlay,tmpfs,disk" applied:"rootModesWork" doc:"root filesystem: overlay, tmpfs to unpack the image into RAM, or disk to keep it in a local cache"`
+	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" check:"path" default:"/sbin/init" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
+	Root            RootMode            `json:"root,omitempty" warewulf:"root" since:"disk=6" needs:"reboot" values:"overlay,tmpfs,disk" default:"overlay" applied:"rootModesWork" doc:"root filesystem: overlay, tmpfs to unpack the image into RAM, or disk to keep it in a local cache"`
 	SystemOverlays  []string            `json:"system_overlays,omitempty" warewulf:"system overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"reboot" field:"negatable" check:"label" max:"64" applied:"nodeHasItsSettings" doc:"overlays to apply at boot"`
 	RuntimeOverlays []string            `json:"runtime_overlays,omitempty" warewulf:"runtime overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"refresh" field:"negatable" check:"label" max:"64" applied:"nodeHasItsSettings" doc:"overlays to apply at boot and to refresh while the node runs"`
 	BMC             BMC                 `json:"bmc,omitzero" warewulf:"ipmi"`
@@ -33,7 +33,7 @@ type Settings struct {
 	Filesystems     []Filesystem        `json:"filesystems,omitempty" warewulf:"filesystems" max:"64"`
 	Rack            string              `json:"rack,omitempty" check:"name" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
 	SwitchPort      string              `json:"switch_port,omitempty" check:"text" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT as a DHCP relay agent names it, by which a new machine is found; samara node unknown shows it"`
-	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
+	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" suggest:"always,never,until-rollout-done" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
 	Group           string              `json:"group,omitempty" check:"name" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
 	Kexec           *bool               `json:"kexec,omitempty" applied:"rolloutOutlivesTheLeader" doc:"whether samara reboot and rollouts start the next kernel without the firmware; default: false"`
@@ -41,19 +41,19 @@ type Settings struct {
 	Undrain         string              `json:"undrain,omitempty" redact:"command" check:"command" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`
 	Hardware        Hardware            `json:"hardware,omitzero"`
 	Checks          map[string]string   `json:"checks,omitempty" redact:"command" needs:"reboot" max:"32" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
-	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" check:"duration=1h" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
+	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" check:"duration=1h" default:"5m" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
 
 	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" values:"report,repair" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"`
 
-	Arch string `json:"arch,omitempty" since:"3" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"`
+	Arch string `json:"arch,omitempty" since:"3" suggest:"amd64,arm64" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"`
 
 	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" values:"report,quarantine" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface or a failed unit, or quarantine the node; default: report"`
 	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`
 
-	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`
-	ScratchWipe *bool  `json:"scratch_wipe,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"whether to empty /scratch at each boot, and to erase whatever else its disks hold; default: false"`
-	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`
-	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`
+	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`
+	ScratchWipe *bool  `json:"scratch_wipe,omitempty" since:"6" needs:"reboot" default:"false" applied:"disksAreSetUp" doc:"whether to empty /scratch at each boot, and to erase whatever else its disks hold; default: false"`
+	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" default:"none" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`
+	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`
 	CacheSize   string `json:"cache_size,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"size of the image cache, and of the writable layer beside it; default: a quarter of the disk, at most 100GiB"`
 	RAID        []RAID `json:"raid,omitempty" since:"6" max:"16"`
 
@@ -61,14 +61,14 @@ type Settings struct {
 
 	HostsFile HostsFile `json:"hosts_file,omitempty" since:"8" needs:"refresh" values:"all,own" applied:"TestHostsFileFollowsItsSettings" doc:"nodes in /etc/hosts: all, or own, which leaves the others to DNS; default: all"`
 
-	SecureBoot  *bool           `json:"secure_boot,omitempty" since:"9" needs:"reboot" applied:"TestTrustedBoot" doc:"whether to boot by the image's signed shim and GRUB, as Secure Boot needs; default: false"`
-	Attestation AttestationMode `json:"attestation,omitempty" since:"9" needs:"reboot" values:"off,log,require" applied:"TestTrustedBoot" doc:"whether the node's TPM must vouch for each boot: off, log or require; default: off"`
+	SecureBoot  *bool           `json:"secure_boot,omitempty" since:"9" needs:"reboot" default:"false" applied:"TestTrustedBoot" doc:"whether to boot by the image's signed shim and GRUB, as Secure Boot needs; default: false"`
+	Attestation AttestationMode `json:"attestation,omitempty" since:"9" needs:"reboot" values:"off,log,require" default:"off" applied:"TestTrustedBoot" doc:"whether the node's TPM must vouch for each boot: off, log or require; default: off"`
 
 	Groups []string `json:"groups,omitempty" since:"10" field:"negatable" check:"name" max:"64" applied:"TestLabelsSelectNodes" doc:"further groups, beside that of the setting group; ~NAME leaves one that a profile joins"`
 
-	ContainerStorage ContainerStorage `json:"container_storage,omitempty" since:"11" needs:"reboot" values:"auto,scratch,none" applied:"TestContainerEngines" doc:"where container engines keep their layers: auto (RAM, or the disk of the root mode disk), scratch, or none to mount nothing; default: auto"`
+	ContainerStorage ContainerStorage `json:"container_storage,omitempty" since:"11" needs:"reboot" values:"auto,scratch,none" default:"auto" applied:"TestContainerEngines" doc:"where container engines keep their layers: auto (RAM, or the disk of the root mode disk), scratch, or none to mount nothing; default: auto"`
 
-	FullHostname *bool `json:"full_hostname,omitempty" since:"11" needs:"reboot" applied:"TestHostNameHasItsDomainBySetting" doc:"whether the host name has a domain: that of an alias such as n1.example.org, or of the node's network; default: false"`
+	FullHostname *bool `json:"full_hostname,omitempty" since:"11" needs:"reboot" default:"false" applied:"TestHostNameHasItsDomainBySetting" doc:"whether the host name has a domain: that of an alias such as n1.example.org, or of the node's network; default: false"`
 
 	LegacySoftReboot *bool `json:"legacy_soft_reboot,omitempty" since:"12" applied:"TestLegacySoftReboot" doc:"whether rollouts may use a soft reboot although the node's systemd is older than 254; default: false"`
 
@@ -125,15 +125,15 @@ type Interface struct {
 	Name     string            `json:"name"`
 	MAC      MAC               `json:"mac,omitzero" warewulf:"hwaddr" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"hardware address"`
 	IP       netip.Addr        `json:"ip,omitzero" warewulf:"ipaddr" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv4 address, in one of the cluster's networks"`
-	Type     string            `json:"type,omitempty" warewulf:"type" needs:"reboot" applied:"nodeHasItsSettings" doc:"ethernet, infiniband, bond, bond-slave, vlan, bridge …"`
+	Type     string            `json:"type,omitempty" warewulf:"type" needs:"reboot" suggest:"ethernet,infiniband,bond,bond-slave,vlan,bridge" applied:"nodeHasItsSettings" doc:"ethernet, infiniband, bond, bond-slave, vlan, bridge …"`
 	Device   string            `json:"device,omitempty" warewulf:"device" needs:"reboot" applied:"nodeHasItsSettings" doc:"name of the kernel's network device"`
 	Netmask  Netmask           `json:"netmask,omitempty" warewulf:"netmask" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 netmask; default: that of the network"`
 	Gateway  netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 gateway"`
 	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address; the node can boot with one in a network of the cluster"`
-	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`
+	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" default:"64" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`
 	Gateway6 netip.Addr        `json:"gateway6,omitzero" warewulf:"gateway6" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv6 gateway"`
 	MTU      int               `json:"mtu,omitempty" warewulf:"mtu" needs:"reboot" applied:"nodeHasItsSettings" doc:"largest packet, in bytes; default: the driver's"`
-	OnBoot   *bool             `json:"onboot,omitempty" warewulf:"onboot" needs:"reboot" applied:"nodeHasItsSettings" doc:"whether to bring the interface up at boot; default: true"`
+	OnBoot   *bool             `json:"onboot,omitempty" warewulf:"onboot" needs:"reboot" default:"true" applied:"nodeHasItsSettings" doc:"whether to bring the interface up at boot; default: true"`
 	Tags     map[string]string `json:"tags,omitempty" warewulf:"tags" needs:"reboot" max:"128" applied:"nodeHasItsSettings" doc:"text for templates, such as DNS1, master, vlan_id"`
 
 	Aliases []string `json:"aliases,omitempty" since:"8" needs:"refresh" field:"node-only" applied:"TestHostsFileFollowsItsSettings" doc:"further host names of its addresses"`
@@ -149,12 +149,12 @@ type BMC struct {
 	User        string            `json:"user,omitempty" warewulf:"username" applied:"TestRedfishSwitchesMachines" doc:"user name"`
 	Password    Secret            `json:"password,omitzero" warewulf:"password" applied:"TestRedfishSwitchesMachines" doc:"password, which is never shown"` // in an Edit nil keeps the present one, and an empty one removes it
 	Port        int               `json:"port,omitempty" warewulf:"port" applied:"TestRedfishSwitchesMachines" doc:"port; default: the driver's"`
-	Driver      string            `json:"driver,omitempty" warewulf:"interface" applied:"TestRedfishSwitchesMachines" doc:"protocol: lanplus (IPMI 2.0), lan (IPMI 1.5), redfish, or wol for Wake-on-LAN without a BMC; default: lanplus"`
+	Driver      string            `json:"driver,omitempty" warewulf:"interface" suggest:"lanplus,lan,redfish,wol" applied:"TestRedfishSwitchesMachines" doc:"protocol: lanplus (IPMI 2.0), lan (IPMI 1.5), redfish, or wol for Wake-on-LAN without a BMC; default: lanplus"`
 	Certificate string            `json:"certificate,omitempty" field:"node-only" applied:"TestRedfishSwitchesMachines" doc:"SHA-256 fingerprint of the certificate of a Redfish BMC; default: a CA that the controllers trust must have signed it"`
 	VLAN        int               `json:"vlan,omitempty" warewulf:"tags.vlan" applied:"bmcIsConfigured" doc:"VLAN ID that bmc.write sets; default: the BMC keeps its own"`
 	EscapeChar  string            `json:"escape_char,omitempty" warewulf:"escapechar" applied:"TestConsoleEndsWithTheEscapeCharacter" doc:"character that ends a serial console; default: ~"`
 	Console     *bool             `json:"console,omitempty" applied:"TestControllersLogAConsole" doc:"whether a controller logs the serial console all the time; default: false, only while somebody reads it"`
-	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" applied:"bmcIsConfigured" doc:"whether the node writes address, VLAN and user into its BMC at boot; default: false"`
+	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" default:"false" applied:"bmcIsConfigured" doc:"whether the node writes address, VLAN and user into its BMC at boot; default: false"`
 	Template    string            `json:"template,omitempty" warewulf:"template" applied:"TestSiteProgramSwitchesMachines" doc:"program in /etc/samara/power on the controllers that switches the machine, in place of a protocol"`
 	Tags        map[string]string `json:"tags,omitempty" warewulf:"tags" max:"128" applied:"TestTemplatesReadTheTagsOfABMC" doc:"text for templates"`
 
@@ -176,7 +176,7 @@ const (
 //nolint:lll // a tag cannot be folded
 type Disk struct {
 	Device     string      `json:"device"` // its path, such as /dev/sda, or a DiskSelector for any number of disks
-	WipeTable  *bool       `json:"wipe_table,omitempty" warewulf:"wipe_table" needs:"reboot" applied:"disksAreSetUp" doc:"whether to replace the partition table"`
+	WipeTable  *bool       `json:"wipe_table,omitempty" warewulf:"wipe_table" needs:"reboot" default:"false" applied:"disksAreSetUp" doc:"whether to replace the partition table"`
 	Partitions []Partition `json:"partitions,omitempty" warewulf:"partitions" max:"128"`
 }
 
@@ -200,9 +200,9 @@ type Partition struct {
 //nolint:lll // a tag cannot be folded
 type Filesystem struct {
 	Device       string   `json:"device"` // the path of the block device
-	Format       string   `json:"format,omitempty" warewulf:"format" needs:"reboot" applied:"nodeHasItsSettings" doc:"ext4, xfs, swap …"`
+	Format       string   `json:"format,omitempty" warewulf:"format" needs:"reboot" suggest:"btrfs,ext4,swap,vfat,xfs" applied:"nodeHasItsSettings" doc:"ext4, xfs, swap …"`
 	Path         string   `json:"path,omitempty" warewulf:"path" needs:"reboot" applied:"nodeHasItsSettings" doc:"mount point"`
-	Wipe         *bool    `json:"wipe,omitempty" warewulf:"wipe_filesystem" needs:"reboot" applied:"disksAreSetUp" doc:"whether to format the device at each boot"`
+	Wipe         *bool    `json:"wipe,omitempty" warewulf:"wipe_filesystem" needs:"reboot" default:"false" applied:"disksAreSetUp" doc:"whether to format the device at each boot"`
 	Label        string   `json:"label,omitempty" warewulf:"label" needs:"reboot" applied:"disksAreSetUp" doc:"label"`
 	UUID         string   `json:"uuid,omitempty" warewulf:"uuid" needs:"reboot" applied:"disksAreSetUp" doc:"UUID"`
 	Options      []string `json:"options,omitempty" warewulf:"options" needs:"reboot" applied:"disksAreSetUp" doc:"options for mkfs, one word each"`

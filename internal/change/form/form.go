@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/fieldtag"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -70,25 +71,13 @@ func networkFields() (all []fleet.Field) {
 
 // Words returns the values of fields that take a word from a list, by the fields' paths.
 func Words() map[string][]string {
-	diskKinds := []string{"all", "hdd", "nvme", "ssd"}
-	storage := []string{string(fleet.ContainersAuto), string(fleet.ContainersScratch), string(fleet.ContainersNone)}
-	return map[string][]string{
-		"arch":                 {"amd64", "arm64"},
-		"bmc.driver":           {fleet.BMCLANPlus, fleet.BMCLAN, fleet.BMCRedfish, fleet.BMCWakeOnLAN},
-		"container_storage":    storage,
-		"dhcp":                 {string(fleet.DHCPFull), string(fleet.DHCPProxy), string(fleet.DHCPOff)},
-		"drift":                {string(fleet.DriftReport), string(fleet.DriftRepair)},
-		"filesystems.*.format": {"btrfs", "ext4", "swap", "vfat", "xfs"},
-		"hosts_file":           {string(fleet.HostsAll), string(fleet.HostsOwn)},
-		"interfaces.*.type":    {"ethernet", "infiniband", "bond", "bond-slave", "vlan", "bridge"},
-		"on_fault":             {string(fleet.FaultsReport), string(fleet.FaultsQuarantine)},
-		"root":                 {string(fleet.RootOverlay), string(fleet.RootTmpfs), string(fleet.RootDisk)},
-		"raid.*.level":         {fleet.RAID0, fleet.RAID1},
-		"raid.*.disks":         diskKinds,
-		"scratch":              append(diskKinds, "none"),
-		"cache":                append(diskKinds, "none"),
-		"seed_after_boot":      {string(fleet.SeedAlways), string(fleet.SeedNever), string(fleet.SeedUntilRollout)},
+	all := map[string][]string{"dhcp": {string(fleet.DHCPFull), string(fleet.DHCPProxy), string(fleet.DHCPOff)}}
+	for _, key := range []string{"values", "suggest"} {
+		for path, words := range fieldtag.ByPath(key) {
+			all[path] = strings.Split(words, ",")
+		}
 	}
+	return all
 }
 
 // suggestions returns Words, and the names of the objects that fields refer to.

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/fieldtag"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
 )
 
@@ -28,15 +29,7 @@ const (
 )
 
 // defaults are the values that have the same effect as an unset field, by fleet.Field.Path.
-var defaults = map[string]string{
-	"init": "/sbin/init", "root": string(fleet.RootOverlay), "check_timeout": "5m",
-	"scratch": "none", "scratch_wipe": "false", "swap": "none", "cache": "none",
-	"container_storage": string(fleet.ContainersAuto),
-	"full_hostname":     "false",
-	"secure_boot":       "false", "attestation": string(fleet.AttestationOff), "bmc.write": "false",
-	"interfaces.*.onboot": "true", "interfaces.*.prefix6": "64",
-	"disks.*.wipe_table": "false", "filesystems.*.wipe": "false", "raid.*.wipe": "false",
-}
+var defaults = fieldtag.ByPath("default")
 
 // bmcFields are the settings that a node with bmc.write writes into its BMC at boot.
 var bmcFields = []string{

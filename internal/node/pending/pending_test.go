@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/bootline"
+	"github.com/samara-hpc/samara/internal/config/fieldtag"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -101,16 +102,15 @@ func (l *lab) want(when, want string) {
 	}
 }
 
-// examples has a value for each field that cannot take that of its kind.
+// examples has a value for each field that can take neither one from its tags nor that of its kind.
 var examples = map[string]string{
-	"primary_network": "default", "image": "debian", "kernel_version": "6.6", "init": "/bin/other", "root": "tmpfs",
+	"primary_network": "default", "image": "debian", "kernel_version": "6.6", "init": "/bin/other",
 	"system_overlays": "munge", "check_timeout": "1m", "scratch": "nvme", "swap": "1GiB", "cache": "nvme",
-	"cache_size": "20GiB", "attestation": "log", "interfaces.*.type": "ethernet", "interfaces.*.onboot": "false",
+	"cache_size": "20GiB", "interfaces.*.type": "ethernet",
 	"interfaces.*.ip6": "fd00::1", "interfaces.*.gateway6": "fd00::2", "interfaces.*.mtu": "9000",
 	"bmc.address": "10.0.0.201", "filesystems.*.path": "/data", "filesystems.*.format": "xfs",
-	"raid.*.level": "raid1", "raid.*.disks": "nvme", "raid.*.devices": "/dev/sdb /dev/sdc",
+	"raid.*.disks": "nvme", "raid.*.devices": "/dev/sdb /dev/sdc",
 	"disks.*.partitions.*.type_guid": someGUID, "disks.*.partitions.*.guid": someGUID, "filesystems.*.uuid": someGUID,
-	"container_storage": "none",
 }
 
 const someGUID = "0fc63daf-8483-4772-8e79-3d69d8477de4"
@@ -123,7 +123,22 @@ func example(f fleet.Field) string {
 	}
 	first, _, _ := strings.Cut(f.Path, ".")
 	item := map[string]string{"interfaces": "default", "disks": "/dev/sda", "filesystems": "/dev/sdb1"}[first]
-	return fleet.FieldPath(f, cmp.Or(item, "one"), "two") + "=" + cmp.Or(examples[f.Path], ofKind[f.Kind])
+	value := cmp.Or(examples[f.Path], exampleInTags(f), ofKind[f.Kind])
+	return fleet.FieldPath(f, cmp.Or(item, "one"), "two") + "=" + value
+}
+
+// exampleInTags returns a word that a field takes and that is not its default, or "".
+func exampleInTags(f fleet.Field) string {
+	words := cmp.Or(fieldtag.ByPath("values")[f.Path], fieldtag.ByPath("suggest")[f.Path])
+	if f.Kind == fleet.KindBool {
+		words = "true,false"
+	}
+	for word := range strings.SplitSeq(words, ",") {
+		if word != defaults[f.Path] {
+			return word
+		}
+	}
+	return ""
 }
 
 func TestEverySettingThatNeedsARebootIsAReason(t *testing.T) {

@@ -11,9 +11,9 @@ const byKind = {
 
 /** Valid values of the fields that need more than that. */
 const byPath = {
-  profiles: "compute", after: "compute", init: "/sbin/init", switch_port: "sw1:7", attestation: "log",
+  profiles: "compute", after: "compute", init: "/sbin/init", switch_port: "sw1:7",
   check_timeout: "5m", check_interval: "10m", burn_in_timeout: "24h", swap: "16GiB", cache_size: "64GiB",
-  scheduler: "slurm", max_down: "10%", on_mismatch: "report", uuid: "8f2d6c1e-3b4a-4c5d-9e6f-7a8b9c0d1e2f",
+  max_down: "10%", uuid: "8f2d6c1e-3b4a-4c5d-9e6f-7a8b9c0d1e2f",
   kernel_args: "console=ttyS0,115200", comment: "it's \"quoted\", $HOME",
   "interfaces.*.ip": "10.77.0.99", "interfaces.*.gateway": "10.77.0.254", "interfaces.*.mtu": "9000",
   "interfaces.*.ip6": "fd00:9::99", "interfaces.*.gateway6": "fd00:9::1", "interfaces.*.prefix6": "64",
