@@ -9,17 +9,19 @@ import (
 )
 
 // A Node is a machine that boots from Samara. The tags describe its fields: see Field.
+//
+//nolint:lll // a tag cannot be folded
 type Node struct {
 	Name     string   `json:"name"`
-	Comment  string   `json:"comment,omitempty" warewulf:"comment" applied:"TestLabelsSelectNodes" doc:"free text"`
-	Profiles []string `json:"profiles,omitempty" warewulf:"profiles" applied:"TestAgentsAreToldWhatProfilesSay" doc:"profiles whose settings apply below its own, the last one first; ~NAME removes one that another profile adds"`
+	Comment  string   `json:"comment,omitempty" warewulf:"comment" heading:"labels" applied:"TestLabelsSelectNodes" doc:"free text"`
+	Profiles []string `json:"profiles,omitempty" warewulf:"profiles" heading:"labels" applied:"TestAgentsAreToldWhatProfilesSay" doc:"profiles whose settings apply below its own, the last one first; ~NAME removes one that another profile adds"`
 	Settings
-	AssetKey string    `json:"asset_key,omitempty" warewulf:"asset key" field:"node-only" applied:"TestOnlyTheChassisWithTheAssetKeyBoots" doc:"asset tag of the chassis, which a machine must report to boot as this node"`
+	AssetKey string    `json:"asset_key,omitempty" warewulf:"asset key" field:"node-only" heading:"trust" applied:"TestOnlyTheChassisWithTheAssetKeyBoots" doc:"asset tag of the chassis, which a machine must report to boot as this node"`
 	Discover time.Time `json:"discover,omitzero" warewulf:"discoverable" field:"node-only" applied:"TestScriptOfAMachineThatIsBeingDiscovered" doc:"until when an unknown machine may become this node"` // SetDiscoverable sets it
 	Revision Revision  `json:"revision,omitempty"`                                                                                                                                                       // of the last change to this node
 	Created  Revision  `json:"created,omitempty"`                                                                                                                                                        // when it was added; another node of the same name has another one
 
-	UUID string `json:"uuid,omitempty" since:"14" field:"node-only" applied:"uuidIdentifiesAMachine" doc:"SMBIOS UUID, by which DHCP finds the machine if it cannot by its MAC address"` //nolint:lll // a tag cannot be folded
+	UUID string `json:"uuid,omitempty" since:"14" field:"node-only" heading:"network" applied:"uuidIdentifiesAMachine" doc:"SMBIOS UUID, by which DHCP finds the machine if it cannot by its MAC address"`
 
 	// Managed are the fields that Samara itself wrote, by path. An Edit keeps those whose values it does not change.
 	Managed map[string]ManagedField `json:"managed,omitempty" since:"10" field:"-"`

@@ -11,6 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/fieldtag"
 )
 
 // A heading is a title, and the names below it: patterns of path.Match, separated by spaces.
@@ -105,27 +108,37 @@ func flagHeadings(cmd *cobra.Command) []heading {
 	return append(headings, heading{"General", "all dry-run yes message if request-timeout help"})
 }
 
-// fieldHeadings returns the headings for the flags of nodes and profiles.
-func fieldHeadings() []heading {
-	return []heading{
-		{"Profiles and labels", "profile *-profile rack group groups *-group cluster comment"},
-		{"Image and kernel", "image arch kernel-* *-kernel-arg init root netboot kexec legacy-soft-reboot"},
-		{"Overlays and templates",
-			"*-overlays *-overlay tag remove-tag resource *-resource-item hosts-file full-hostname drift"},
-		{"Network interfaces", "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +
-			"aliases *-alias interface-tag remove-interface* primary-network switch-port uuid"},
-		{"BMC and power control", "bmc-* remove-bmc-tag"},
-		{"Scratch space, swap and image cache", "scratch* swap cache* container-storage"},
-		{"Disks and partitions", "disk disk-* remove-disk partition partition-* remove-partition"},
-		{"RAID arrays", "raid raid-* *-raid-device remove-raid"},
-		{"Filesystems", "filesystem filesystem-* *-filesystem-option remove-filesystem"},
-		{"Health checks and draining", "check* on-fault scheduler drain undrain"},
-		{"Order, budgets, repair and burn-in", "after *-after max-down rack-max-starting repair burn-in*"},
-		{"Expected hardware", "hardware-*"},
-		{"Firmware and BIOS", "firmware bios on-mismatch"},
-		{"Image distribution", "seed-after-boot upload-limit prefetch-ram"},
-		{"Trusted boot", "secure-boot attestation asset-key"},
+// fieldHeadings returns the headings for the flags of nodes and profiles. A field stands under the key in its tag
+// "heading", in the order of the fields. Before them come the flags that a row names: those that are no field's, and
+// those that read better in another order.
+func fieldHeadings() (all []heading) {
+	keys, flags := fieldtag.ByPath("heading"), map[string]string{}
+	for _, f := range fieldsOf(fleet.ObjectNode) {
+		flags[keys[f.Path]] += " " + f.name
 	}
+	for _, row := range []struct{ key, title, first string }{
+		{"labels", "Profiles and labels", "profile add-profile remove-profile rack group groups add-group remove-group " +
+			"cluster"},
+		{"image", "Image and kernel", "image arch kernel-version *kernel-arg init root"},
+		{"overlays", "Overlays and templates",
+			"*-overlays *-overlay tag remove-tag resource *-resource-item hosts-file full-hostname"},
+		{"network", "Network interfaces", "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +
+			"aliases *-alias interface-tag remove-interface*"},
+		{"bmc", "BMC and power control", "bmc-* remove-bmc-tag"},
+		{"scratch", "Scratch space, swap and image cache", ""},
+		{"disks", "Disks and partitions", "disk disk-* remove-disk partition partition-* remove-partition"},
+		{"raid", "RAID arrays", "raid raid-* *-raid-device remove-raid"},
+		{"filesystems", "Filesystems", "filesystem filesystem-* *-filesystem-option remove-filesystem"},
+		{"health", "Health checks and draining", "check check-timeout check-interval on-fault scheduler"},
+		{"operations", "Order, budgets, repair and burn-in", "after add-after remove-after"},
+		{"hardware", "Expected hardware", ""},
+		{"firmware", "Firmware and BIOS", ""},
+		{"distribution", "Image distribution", ""},
+		{"trust", "Trusted boot", ""},
+	} {
+		all = append(all, heading{row.title, row.first + flags[row.key]})
+	}
+	return all
 }
 
 // A helpSection is the commands or flags below a title.

@@ -8,6 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/fieldtag"
 )
 
 // maxPlainList is how many commands or flags a help may list without headings.
@@ -30,7 +33,21 @@ func checkHeadings[T any](
 	for _, s := range all {
 		named := slices.ContainsFunc(headings, func(h heading) bool { return h.title == s.title })
 		if !named && (headings != nil || len(s.items) > maxPlainList) {
-			t.Errorf("%s: %s have no heading; add them in help.go", c.CommandPath(), mapSlice(s.items, name))
+			t.Errorf("%s: %s have no heading; give a setting the tag heading, and add anything else in help.go",
+				c.CommandPath(), mapSlice(s.items, name))
+		}
+	}
+}
+
+// A pattern of an earlier heading must not take a setting away from the heading in its tag.
+func TestSettingsStandUnderTheHeadingsInTheirTags(t *testing.T) {
+	keys := fieldtag.ByPath("heading")
+	name := func(f fieldFlag) string { return f.name }
+	for _, s := range sortUnder(fieldHeadings(), "", fieldsOf(fleet.ObjectNode), name) {
+		for _, f := range s.items {
+			if got, want := keys[f.Path], keys[s.items[0].Path]; got != want || got == "" {
+				t.Errorf("%s has heading:%q, and stands under %q", f.Path, got, s.title)
+			}
 		}
 	}
 }
