@@ -29,6 +29,7 @@ import (
 //	suggest   words that completion and the dashboard offer, if it has no tag "values"
 //	default   a value with the same effect as none, so that a change between the two needs no reboot
 //	heading   its section in the help and the reference: a key of fieldHeadings in cmd/samara
+//	redact    for free text: command if support bundles must hide it, or none if it may be published
 type Field struct {
 	Path     string    // in JSON, with "*" for a name that users choose: "bmc.user", "interfaces.*.mac", "tags.*"
 	Warewulf string    // the same in Warewulf's nodes.conf; "" if that has no such field

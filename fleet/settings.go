@@ -15,46 +15,46 @@ import (
 //
 //nolint:lll // a tag cannot be folded
 type Settings struct {
-	Cluster         string              `json:"cluster,omitempty" warewulf:"cluster name" needs:"refresh" check:"label" heading:"labels" applied:"nodeHasItsSettings" doc:"label for templates; not the name of the Samara cluster"`
+	Cluster         string              `json:"cluster,omitempty" warewulf:"cluster name" needs:"refresh" check:"label" heading:"labels" redact:"none" applied:"nodeHasItsSettings" doc:"label for templates; not the name of the Samara cluster"`
 	Interfaces      []Interface         `json:"interfaces,omitempty" warewulf:"network devices" max:"32" heading:"network"`
-	PrimaryNetwork  string              `json:"primary_network,omitempty" warewulf:"primary network" needs:"reboot" check:"name" heading:"network" applied:"TestPrimaryNetworkGivesTheNameItsAddress" doc:"interface with the node's own address; default: the one that it boots from"`
+	PrimaryNetwork  string              `json:"primary_network,omitempty" warewulf:"primary network" needs:"reboot" check:"name" heading:"network" redact:"none" applied:"TestPrimaryNetworkGivesTheNameItsAddress" doc:"interface with the node's own address; default: the one that it boots from"`
 	Netboot         *bool               `json:"netboot,omitempty" needs:"reboot" heading:"image" applied:"TestRackMovesFromAnotherServerAndBack" doc:"whether controllers boot the node; default: true, but false on a network with migrate_from"`
 	Image           ImageRef            `json:"image,omitzero" warewulf:"image name" needs:"reboot" heading:"image" applied:"nodeHasItsSettings" doc:"image to boot"`
-	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" check:"word" heading:"image" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`
+	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" check:"word" heading:"image" redact:"none" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`
 	KernelArgs      []string            `json:"kernel_args,omitempty" warewulf:"kernel.args" needs:"reboot" field:"negatable" heading:"image" applied:"nodeHasItsSettings" doc:"words to append to the kernel command line"`
-	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" check:"path" default:"/sbin/init" heading:"image" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
+	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" check:"path" default:"/sbin/init" heading:"image" redact:"none" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
 	Root            RootMode            `json:"root,omitempty" warewulf:"root" since:"disk=6" needs:"reboot" values:"overlay,tmpfs,disk" default:"overlay" heading:"image" applied:"rootModesWork" doc:"root filesystem: overlay, tmpfs to unpack the image into RAM, or disk to keep it in a local cache"`
-	SystemOverlays  []string            `json:"system_overlays,omitempty" warewulf:"system overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"reboot" field:"negatable" check:"label" max:"64" heading:"overlays" applied:"nodeHasItsSettings" doc:"overlays to apply at boot"`
-	RuntimeOverlays []string            `json:"runtime_overlays,omitempty" warewulf:"runtime overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"refresh" field:"negatable" check:"label" max:"64" heading:"overlays" applied:"nodeHasItsSettings" doc:"overlays to apply at boot and to refresh while the node runs"`
+	SystemOverlays  []string            `json:"system_overlays,omitempty" warewulf:"system overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"reboot" field:"negatable" check:"label" max:"64" heading:"overlays" redact:"none" applied:"nodeHasItsSettings" doc:"overlays to apply at boot"`
+	RuntimeOverlays []string            `json:"runtime_overlays,omitempty" warewulf:"runtime overlay" since:"samara.kdump=10,samara.syslog=10,samara.kubernetes=17" needs:"refresh" field:"negatable" check:"label" max:"64" heading:"overlays" redact:"none" applied:"nodeHasItsSettings" doc:"overlays to apply at boot and to refresh while the node runs"`
 	BMC             BMC                 `json:"bmc,omitzero" warewulf:"ipmi" heading:"bmc"`
 	Tags            map[string]string   `json:"tags,omitempty" warewulf:"tags" needs:"refresh" max:"128" heading:"overlays" applied:"nodeHasItsSettings" doc:"text for templates"`
 	Resources       map[string]Resource `json:"resources,omitempty" warewulf:"resources" needs:"refresh" max:"256" heading:"overlays" applied:"nodeHasItsSettings" doc:"any value, for templates"`
 	Disks           []Disk              `json:"disks,omitempty" warewulf:"disks" max:"64" heading:"disks"`
 	Filesystems     []Filesystem        `json:"filesystems,omitempty" warewulf:"filesystems" max:"64" heading:"filesystems"`
-	Rack            string              `json:"rack,omitempty" check:"name" heading:"labels" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
-	SwitchPort      string              `json:"switch_port,omitempty" check:"text" heading:"network" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT as a DHCP relay agent names it, by which a new machine is found; samara node unknown shows it"`
-	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" suggest:"always,never,until-rollout-done" heading:"distribution" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
+	Rack            string              `json:"rack,omitempty" check:"name" heading:"labels" redact:"none" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
+	SwitchPort      string              `json:"switch_port,omitempty" check:"text" heading:"network" redact:"none" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT as a DHCP relay agent names it, by which a new machine is found; samara node unknown shows it"`
+	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" suggest:"always,never,until-rollout-done" heading:"distribution" redact:"none" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" heading:"distribution" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
-	Group           string              `json:"group,omitempty" check:"name" heading:"labels" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
+	Group           string              `json:"group,omitempty" check:"name" heading:"labels" redact:"none" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
 	Kexec           *bool               `json:"kexec,omitempty" heading:"image" applied:"rolloutOutlivesTheLeader" doc:"whether samara reboot and rollouts start the next kernel without the firmware; default: false"`
 	Drain           string              `json:"drain,omitempty" redact:"command" check:"command" heading:"health" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"`
 	Undrain         string              `json:"undrain,omitempty" redact:"command" check:"command" heading:"health" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`
 	Hardware        Hardware            `json:"hardware,omitzero" heading:"hardware"`
 	Checks          map[string]string   `json:"checks,omitempty" redact:"command" needs:"reboot" max:"32" heading:"health" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
-	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" check:"duration=1h" default:"5m" heading:"health" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
+	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" check:"duration=1h" default:"5m" heading:"health" redact:"none" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
 
 	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" values:"report,repair" heading:"overlays" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"`
 
-	Arch string `json:"arch,omitempty" since:"3" suggest:"amd64,arm64" heading:"image" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"`
+	Arch string `json:"arch,omitempty" since:"3" suggest:"amd64,arm64" heading:"image" redact:"none" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"`
 
 	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" values:"report,quarantine" heading:"health" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface or a failed unit, or quarantine the node; default: report"`
-	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" heading:"health" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`
+	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" heading:"health" redact:"none" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`
 
-	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" heading:"scratch" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`
+	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" heading:"scratch" redact:"none" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`
 	ScratchWipe *bool  `json:"scratch_wipe,omitempty" since:"6" needs:"reboot" default:"false" heading:"scratch" applied:"disksAreSetUp" doc:"whether to empty /scratch at each boot, and to erase whatever else its disks hold; default: false"`
-	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" default:"none" heading:"scratch" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`
-	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" heading:"scratch" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`
-	CacheSize   string `json:"cache_size,omitempty" since:"6" needs:"reboot" heading:"scratch" applied:"rootModesWork" doc:"size of the image cache, and of the writable layer beside it; default: a quarter of the disk, at most 100GiB"`
+	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" default:"none" heading:"scratch" redact:"none" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`
+	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" heading:"scratch" redact:"none" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`
+	CacheSize   string `json:"cache_size,omitempty" since:"6" needs:"reboot" heading:"scratch" redact:"none" applied:"rootModesWork" doc:"size of the image cache, and of the writable layer beside it; default: a quarter of the disk, at most 100GiB"`
 	RAID        []RAID `json:"raid,omitempty" since:"6" max:"16" heading:"raid"`
 
 	PrefetchRAM *bool `json:"prefetch_ram,omitempty" since:"6" needs:"refresh" heading:"distribution" applied:"imageIsPrefetched" doc:"whether a node without a cache may hold the next image in RAM while jobs run; default: false"`
@@ -64,7 +64,7 @@ type Settings struct {
 	SecureBoot  *bool           `json:"secure_boot,omitempty" since:"9" needs:"reboot" default:"false" heading:"trust" applied:"TestTrustedBoot" doc:"whether to boot by the image's signed shim and GRUB, as Secure Boot needs; default: false"`
 	Attestation AttestationMode `json:"attestation,omitempty" since:"9" needs:"reboot" values:"off,log,require" default:"off" heading:"trust" applied:"TestTrustedBoot" doc:"whether the node's TPM must vouch for each boot: off, log or require; default: off"`
 
-	Groups []string `json:"groups,omitempty" since:"10" field:"negatable" check:"name" max:"64" heading:"labels" applied:"TestLabelsSelectNodes" doc:"further groups, beside that of the setting group; ~NAME leaves one that a profile joins"`
+	Groups []string `json:"groups,omitempty" since:"10" field:"negatable" check:"name" max:"64" heading:"labels" redact:"none" applied:"TestLabelsSelectNodes" doc:"further groups, beside that of the setting group; ~NAME leaves one that a profile joins"`
 
 	ContainerStorage ContainerStorage `json:"container_storage,omitempty" since:"11" needs:"reboot" values:"auto,scratch,none" default:"auto" heading:"scratch" applied:"TestContainerEngines" doc:"where container engines keep their layers: auto (RAM, or the disk of the root mode disk), scratch, or none to mount nothing; default: auto"`
 
@@ -74,9 +74,9 @@ type Settings struct {
 
 	Scheduler Scheduler `json:"scheduler,omitempty" since:"13,kubernetes=17" values:"slurm,kubernetes,none" heading:"health" applied:"TestMaintenanceWaitsForJobs" doc:"slurm or kubernetes, if controllers are to drain the node there and return it; default: none"`
 
-	After []string `json:"after,omitempty" since:"13" field:"negatable" heading:"operations" applied:"TestClusterStopsAndStartsInOrder" doc:"profiles whose nodes must be ready before an operation starts the node, and that stop after it"`
+	After []string `json:"after,omitempty" since:"13" field:"negatable" heading:"operations" redact:"none" applied:"TestClusterStopsAndStartsInOrder" doc:"profiles whose nodes must be ready before an operation starts the node, and that stop after it"`
 
-	MaxDown string `json:"max_down,omitempty" since:"13" heading:"operations" applied:"TestOperationsShareABudget" doc:"of a profile only: how many of its nodes operations may leave down at once, such as 1 or 10%; default: all"`
+	MaxDown string `json:"max_down,omitempty" since:"13" heading:"operations" redact:"none" applied:"TestOperationsShareABudget" doc:"of a profile only: how many of its nodes operations may leave down at once, such as 1 or 10%; default: all"`
 
 	RackMaxStarting int `json:"rack_max_starting,omitempty" since:"13" check:"count" heading:"operations" applied:"TestClusterStopsAndStartsInOrder" doc:"machines of the node's rack that operations start at a time; the lowest value in a rack applies; default: all"`
 
@@ -84,7 +84,7 @@ type Settings struct {
 
 	BurnIn map[string]string `json:"burn_in,omitempty" redact:"command" since:"13" heading:"operations" applied:"TestBurnInPrecedesJobs" doc:"long checks that a new, replaced or repaired machine must pass before it takes jobs"`
 
-	BurnInTimeout string `json:"burn_in_timeout,omitempty" since:"13" check:"duration=168h" heading:"operations" applied:"TestBurnInPrecedesJobs" doc:"time that each of these checks has; default: 24h"`
+	BurnInTimeout string `json:"burn_in_timeout,omitempty" since:"13" check:"duration=168h" heading:"operations" redact:"none" applied:"TestBurnInPrecedesJobs" doc:"time that each of these checks has; default: 24h"`
 
 	Firmware map[string]string `json:"firmware,omitempty" since:"15" heading:"firmware" applied:"TestBaselineIsChecked" doc:"firmware versions that the machine must have, by name: bios, bmc, microcode or the model of a part"`
 

@@ -58,6 +58,9 @@ func (all textFields) add(typ reflect.Type, seen map[reflect.Type]bool) {
 		if !f.IsExported() && !f.Anonymous || f.Tag.Get("json") == "-" {
 			continue
 		}
+		if f.Tag.Get("values") != "" || f.Tag.Get("redact") == "none" {
+			continue // its text may be published
+		}
 		element := elementOf(f.Type)
 		if slices.Contains([]reflect.Kind{reflect.String, reflect.Slice, reflect.Interface}, element.Kind()) {
 			all[typ.String()+" "+f.Name] = f.Tag.Get("redact") == "command" || element == reflect.TypeFor[fleet.Secret]()
@@ -109,8 +112,8 @@ func TestEveryTextInASupportBundleIsClassified(t *testing.T) {
 		case marked && !searched[field]:
 			t.Errorf("%s is marked, but redact.Objects does not return what has it", field)
 		case !marked && !listed[field]:
-			t.Errorf(`%s is not classified: give it the type fleet.Secret or the tag redact:"command", or add it to %s`,
-				field, list)
+			t.Errorf(`%s is not classified: give it the type fleet.Secret or the tag redact:"command"; `+
+				`if it may be published, give a setting the tag redact:"none", and add any other field to %s`, field, list)
 		case !marked:
 			delete(listed, field)
 		}
