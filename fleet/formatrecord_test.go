@@ -255,6 +255,7 @@ func checkDrafts(t *testing.T) {
 
 func TestEachFormatIsRecorded(t *testing.T) {
 	t.Run("paths", checkPaths)
+	t.Run("samples", checkSamples)
 	t.Run("verdicts", checkVerdicts)
 	t.Run("drafts", checkDrafts) // last, since -record rewrites what it reads
 }

@@ -135,6 +135,7 @@ func readers() []reader {
 		{"test/bench/", ""},
 		{"test/demo/", ""},
 		{"test/lint/", ""},
+		{"test/mergegen/", ""},
 		{"test/changed/", ""},
 		{"test/tools/oapi-codegen/", "docs"},
 		{"test/README.md", "docs"},

@@ -85,7 +85,6 @@ func nextRelease(t *testing.T) string {
 	must(t, err)
 	newLog := fmt.Sprintf("fleet/testdata/formats/%d.log.json", next)
 	must(t, os.WriteFile(filepath.Join(string(dir), newLog), log, 0o644))
-	dir.replace(t, newLog, `"rack": "r1"`, `"rack": "r1", "probe_baud": 9600`)
 	dir.goCommand(t, "", "test", "-vet=off", "./fleet", "-run", "Recorded", "-record")
 
 	dir.goCommand(t, "", "build", "-o", "samara", "./cmd/samara")
