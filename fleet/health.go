@@ -2,13 +2,12 @@ package fleet
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 )
 
 // Hardware counts the parts of a machine. As a setting it is what a node must have at least to be ready; 0 is anything.
@@ -57,11 +56,7 @@ func (s Settings) HealthChecks() HealthChecks {
 }
 
 // ID identifies equal health checks.
-func (h HealthChecks) ID() string {
-	text, _ := json.Marshal(h) // cannot fail: it has numbers and text
-	sum := sha256.Sum256(text)
-	return hex.EncodeToString(sum[:8])
-}
+func (h HealthChecks) ID() string { return jsonhash.Of(h, 8) }
 
 // A FaultMode is what a Fault does to a node. "" is FaultsReport.
 type FaultMode string

@@ -31,7 +31,7 @@ func (f Field) isZero(text string) bool {
 	return false
 }
 
-// isWithin reports whether a path is that of a part, or of a field in it.
+// isWithin reports whether path equals part or lies below it.
 func isWithin(path, part string) bool {
 	rest, ok := strings.CutPrefix(path, part)
 	return ok && (rest == "" || rest[0] == '.')

@@ -17,6 +17,7 @@ const module = "github.com/samara-hpc/samara/"
 // order lists the folders of the product. A package imports only packages of its own folder and of earlier ones. One
 // that needs something from a later folder declares an interface or a function, which internal/controller supplies.
 var order = []string{
+	"internal/lib/jsonhash", // fleet uses it, so it is as pure as fleet
 	"docs/examples", "fleet", "internal/lib", "internal/config", "internal/image",
 	"initramfs", "mesh", "raftstore", "seeder",
 	"internal/client", "internal/disk", "internal/overlay", "internal/boot", "internal/bmc", "internal/node",
@@ -143,7 +144,7 @@ func TestTheFirstStageIsSmall(t *testing.T) {
 
 // TestFleetIsPure holds the state to no I/O, clock, randomness, goroutine or logger.
 func TestFleetIsPure(t *testing.T) {
-	for _, p := range list(t, "./fleet") {
+	for _, p := range list(t, "./fleet", "./internal/lib/jsonhash") {
 		for _, i := range p.Imports {
 			for _, not := range []string{"os", "net", "net/http", "sync", "sync/atomic", "context", "crypto/rand", "math/rand", "math/rand/v2", "log", "os/exec", "syscall"} {
 				if i == not {
