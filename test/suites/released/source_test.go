@@ -33,6 +33,14 @@ type source struct {
 	info  *types.Info
 }
 
+func newInfo() *types.Info {
+	return &types.Info{
+		Types: map[ast.Expr]types.TypeAndValue{},
+		Defs:  map[*ast.Ident]types.Object{},
+		Uses:  map[*ast.Ident]types.Object{},
+	}
+}
+
 // A listed is a package as go list describes it.
 type listed struct {
 	ImportPath, Dir, Export string
@@ -122,7 +130,7 @@ func (l loader) Import(path string) (*types.Package, error) {
 	if _, err := os.ReadDir(p.Dir); err != nil {
 		return nil, err
 	}
-	s := source{info: &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}}
+	s := source{info: newInfo()}
 	for _, file := range p.GoFiles {
 		f, err := parser.ParseFile(l.positions, filepath.Join(p.Dir, file), nil, parser.SkipObjectResolution)
 		if err != nil {
@@ -139,16 +147,23 @@ func (l loader) Import(path string) (*types.Package, error) {
 // check returns a package with one file that imports nothing.
 func check(t *testing.T, text string) *types.Package {
 	t.Helper()
+	return checkSource(t, text).Package
+}
+
+// checkSource is like check, but also returns the syntax.
+func checkSource(t *testing.T, text string) source {
+	t.Helper()
 	positions := token.NewFileSet()
 	f, err := parser.ParseFile(positions, "p.go", "package p\n"+text, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := new(types.Config).Check(module+"p", positions, []*ast.File{f}, nil)
+	s := source{files: []*ast.File{f}, info: newInfo()}
+	s.Package, err = new(types.Config).Check(module+"p", positions, s.files, s.info)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return p
+	return s
 }
 
 // importable reports whether p is one of ours that other modules can import.
