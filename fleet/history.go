@@ -284,13 +284,7 @@ func (s State) History() iter.Seq[Record] {
 
 // Records is History without Change.After, so that its cost does not depend on the size of the changes.
 func (s State) Records() iter.Seq[Record] {
-	return func(yield func(Record) bool) {
-		for r := range s.history.records.backward() {
-			if !yield(r.Record) {
-				return
-			}
-		}
-	}
+	return mapSeq(s.history.records.backward(), func(r *historyRecord) Record { return r.Record })
 }
 
 // changesSince returns the changes that lead back to a revision, sorted by object: Before is the object at that revision, After the

@@ -110,7 +110,7 @@ func (n Node) WithoutSecrets() Node {
 
 // clone returns a copy of n that shares no memory with it.
 func (n Node) clone() Node {
-	n.Profiles = slices.Clone(n.Profiles)
+	n.Profiles = append([]string(nil), n.Profiles...) // nil if it is empty
 	n.Settings = n.Settings.clone()
 	return n
 }

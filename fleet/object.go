@@ -258,14 +258,8 @@ func (o Object) Has(path string) bool {
 	if without.Set(path, "") != nil {
 		return false
 	}
-	for _, o := range []Object{with, without} {
-		switch {
-		case o.Node != nil:
-			o.Node.normalize()
-		case o.Profile != nil:
-			o.Profile.normalize()
-		}
-	}
+	with.Settings().normalize()
+	without.Settings().normalize()
 	return !with.same(without)
 }
 
@@ -292,11 +286,6 @@ func (o Object) asReplacement() Object {
 // WithoutSecrets returns a copy of o without what may be written and not read.
 func (o Object) WithoutSecrets() Object {
 	o = o.Renamed(o.Ref().Name)
-	switch {
-	case o.Node != nil:
-		o.Node.BMC.Password = nil
-	case o.Profile != nil:
-		o.Profile.BMC.Password = nil
-	}
+	o.Settings().BMC.Password = nil
 	return o
 }

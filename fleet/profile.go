@@ -28,7 +28,7 @@ func (p Profile) WithoutSecrets() Profile {
 
 // clone returns a copy of p that shares no memory with it.
 func (p Profile) clone() Profile {
-	p.Profiles = slices.Clone(p.Profiles)
+	p.Profiles = append([]string(nil), p.Profiles...) // nil if it is empty
 	p.Settings = p.Settings.clone()
 	return p
 }

@@ -192,6 +192,7 @@ func (s *State) collections(r *snapshotRecord) []collection {
 	if s.history.since != 0 {
 		head = &historyHead{s.history.since}
 	}
+	changes := mapSeq(s.history.records.all(), func(r *historyRecord) *Record { return &r.Record })
 	return []collection{
 		collect(&r.Cluster, ifSet(s.cluster), func(c *Cluster) { s.cluster = c }),
 		collect(&r.Network, s.networks.all(), func(n *Network) { store(&s.networks, n.Name, n) }),
@@ -221,7 +222,7 @@ func (s *State) collections(r *snapshotRecord) []collection {
 		collect(&r.Kubernetes, ifSet(s.kubernetes), func(k *Kubernetes) { s.kubernetes = k }),
 		collect(&r.Outcome, s.outcomes.all(), func(o *Outcome) { s.outcomes = s.outcomes.add(o) }),
 		collect(&r.History, ifSet(head), func(h *historyHead) { s.history.since = h.Since }),
-		collect(&r.Change, s.history.changes, func(c *Record) { s.history = s.history.add(newHistoryRecord(*c)) }),
+		collect(&r.Change, changes, func(c *Record) { s.history = s.history.add(newHistoryRecord(*c)) }),
 	}
 }
 
@@ -253,20 +254,7 @@ func ifSet[T any](p *T) iter.Seq[*T] {
 }
 
 // pointers yields a pointer to a copy of each value.
-func pointers[T any](all iter.Seq[T]) iter.Seq[*T] {
-	return func(yield func(*T) bool) {
-		all(func(v T) bool { return yield(&v) })
-	}
-}
-
-// changes yields the records of h, the oldest first.
-func (h history) changes(yield func(*Record) bool) {
-	for r := range h.records.all() {
-		if !yield(&r.Record) {
-			return
-		}
-	}
-}
+func pointers[T any](all iter.Seq[T]) iter.Seq[*T] { return mapSeq(all, func(v T) *T { return &v }) }
 
 // checkRecord refuses a record that would corrupt s. It does not check objects as a change does: a rule that came later
 // must not make an old snapshot unreadable.

@@ -56,6 +56,13 @@ func values[T any](t tree[*T]) iter.Seq[T] {
 	}
 }
 
+// mapSeq yields the result of convert for each value.
+func mapSeq[T, U any](all iter.Seq[T], convert func(T) U) iter.Seq[U] {
+	return func(yield func(U) bool) {
+		all(func(v T) bool { return yield(convert(v)) })
+	}
+}
+
 func (t tree[T]) put(key []byte, v T) tree[T] {
 	return tree[T]{t.root.put(&treeEntry[T]{bytes.Clone(key), v})}
 }

@@ -463,10 +463,10 @@ func (fields structFields) normalize(v reflect.Value) {
 	}
 }
 
-// normalize gives n the one form that all nodes with the same values have. Memory that n shares is modified.
-func (n *Node) normalize() {
-	nodeFields.normalize(reflect.ValueOf(n).Elem())
-	n.normalizeZeros()
+// normalize gives s the one form that all settings with the same values have. Memory that s shares is modified.
+func (s *Settings) normalize() {
+	settingFields.normalize(reflect.ValueOf(s).Elem())
+	s.normalizeZeros()
 }
 
 // same reports whether two normalized nodes have the same values, whenever they were written and whether or not they are
@@ -474,12 +474,6 @@ func (n *Node) normalize() {
 func (n *Node) same(other *Node) bool {
 	return n.Comment == other.Comment && slices.Equal(n.Profiles, other.Profiles) && n.AssetKey == other.AssetKey &&
 		n.UUID == other.UUID && reflect.DeepEqual(&n.Settings, &other.Settings)
-}
-
-// normalize gives p the one form that all profiles with the same values have. Memory that p shares is modified.
-func (p *Profile) normalize() {
-	profileFields.normalize(reflect.ValueOf(p).Elem())
-	p.normalizeZeros()
 }
 
 // same reports whether two normalized profiles have the same values, whenever they were written.
