@@ -155,9 +155,7 @@ func (in *applyInput) loadOverlays(ctx context.Context, a *app) error {
 	if len(in.overlays) == 0 {
 		return nil
 	}
-	views, err := fetch(ctx, a, func(ctx context.Context, c *api.Client) ([]api.OverlayView, error) {
-		return api.ListOverlays.Get(ctx, c)
-	})
+	views, err := fetchFrom(ctx, a, api.ListOverlays)
 	if err != nil {
 		return err
 	}

@@ -42,9 +42,9 @@ func ignoredYesFlag(cmd *cobra.Command) {
 }
 
 // change prints what a change did.
-func (a *app) change(cmd *cobra.Command, do func(context.Context, *api.Client) (api.Change, error)) error {
+func (a *app) change(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) error {
 	return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-		ch, err := do(ctx, c)
+		ch, err := do(ctx, c, o)
 		return result{data: ch, text: a.changeText(cmd, ch)}, err
 	})
 }
@@ -65,11 +65,23 @@ func (a *app) printNoChange(cmd *cobra.Command) error {
 // A changeFunc sends a change with some options.
 type changeFunc func(context.Context, *api.Client, api.ChangeOptions) (api.Change, error)
 
+// sender returns the changeFunc that sends body to an endpoint.
+func sender[Req any](e api.Endpoint[Req, api.Change], body Req, path ...string) changeFunc {
+	return func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+		return e.Send(ctx, c, body, o, path...)
+	}
+}
+
+// asDryRun returns the options for a dry run of the same change.
+func asDryRun(o api.ChangeOptions) api.ChangeOptions {
+	o.DryRun = true
+	return o
+}
+
 // preview returns the dry run of a change.
 func (a *app) preview(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) (api.Change, error) {
-	o.DryRun = true
 	return fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.Change, error) {
-		return do(ctx, c, o)
+		return do(ctx, c, asDryRun(o))
 	})
 }
 
@@ -97,7 +109,7 @@ func (a *app) confirmedChange(cmd *cobra.Command, yes bool, what string, o api.C
 			return err
 		}
 	}
-	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
+	return a.change(cmd, o, do)
 }
 
 // A removeFunc removes the object with a name.
@@ -147,13 +159,13 @@ func (a *app) changeThatMayDelete(cmd *cobra.Command, yes bool, what string, o a
 			}
 		}
 	}
-	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
+	return a.change(cmd, o, do)
 }
 
 // patch changes fields of the objects that p selects, and prints what it did. Errors name the flag of a rejected field.
 func (a *app) patch(cmd *cobra.Command, p api.Patch, fields []fieldChange, o api.ChangeOptions) error {
 	p.Set = fieldValues(fields)
-	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+	return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 		ch, err := api.PatchConfig.Send(ctx, c, p, o)
 		var r *fleet.Refusal
 		if errors.As(err, &r) {

@@ -172,6 +172,22 @@ func fetch[T any](ctx context.Context, a *app, get func(context.Context, *api.Cl
 	return v, err
 }
 
+// fetchFrom is fetch for the answer of one endpoint.
+func fetchFrom[Res any](ctx context.Context, a *app, e api.Endpoint[api.None, Res], path ...string) (Res, error) {
+	return fetch(ctx, a, func(ctx context.Context, c *api.Client) (Res, error) { return e.Get(ctx, c, path...) })
+}
+
+// send is fetch for the answer to one change.
+func send[Req, Res any](
+	ctx context.Context, a *app, e api.Endpoint[Req, Res], body Req, o api.ChangeOptions,
+) (Res, error) {
+	return fetch(ctx, a, func(ctx context.Context, c *api.Client) (Res, error) { return e.Send(ctx, c, body, o) })
+}
+
+func (a *app) fetchStatus(ctx context.Context) (api.Status, error) {
+	return fetch(ctx, a, func(ctx context.Context, c *api.Client) (api.Status, error) { return c.Status(ctx) })
+}
+
 func (a *app) callWithoutTimeout(ctx context.Context, do func(context.Context, *api.Client) error) error {
 	c, err := a.connect()
 	if err != nil {

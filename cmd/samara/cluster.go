@@ -203,10 +203,7 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if r.Finish && !yes || dryRun {
-				read := func(ctx context.Context, c *api.Client) (api.ClusterView, error) {
-					return api.GetCluster.Get(ctx, c)
-				}
-				cluster, err := fetch(cmd.Context(), a, read)
+				cluster, err := fetchFrom(cmd.Context(), a, api.GetCluster)
 				if err != nil {
 					return err
 				}

@@ -147,7 +147,7 @@ the machine again, join it with a new token and an empty directory.`,
 			} else if err := a.confirm(cmd, false, "remove controller "+args[0]+" ("+remaining+")"); err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+			return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 				return c.RemoveController(ctx, args[0], force, o)
 			})
 		},

@@ -229,10 +229,7 @@ func (a *app) disksSwitch(enable bool, cmd *cobra.Command) *cobra.Command {
 func (a *app) confirmDiskSwitch(
 	cmd *cobra.Command, q api.DiskSwitchRequest, o api.ChangeOptions,
 ) (fleet.Revision, error) {
-	o.DryRun = true
-	plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.DiskSwitch, error) {
-		return api.SwitchDisks.Send(ctx, c, q, o)
-	})
+	plan, err := send(cmd.Context(), a, api.SwitchDisks, q, asDryRun(o))
 	if err != nil || plan.Was == plan.Enabled {
 		return plan.Revision, err
 	}

@@ -83,7 +83,7 @@ func (a *app) newEdit(kind string, cmd *cobra.Command) *cobra.Command {
 					return err
 				}
 			}
-			err = a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
+			err = a.change(cmd, o, do)
 			switch {
 			case err == nil:
 				return nil

@@ -113,9 +113,7 @@ func (a *app) runHardware(cmd *cobra.Command, selection string, o hardwareFlags)
 	case o.outliers:
 		return a.printOutliers(cmd, selection)
 	case o.fill:
-		return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-			return api.FillHardware.Send(ctx, c, api.HardwareRequest{Select: selection}, o.ChangeOptions)
-		})
+		return a.change(cmd, o.ChangeOptions, sender(api.FillHardware, api.HardwareRequest{Select: selection}))
 	}
 	saves := o.profile != "" || o.baselineProfile != ""
 	nodes, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) ([]api.NodeView, error) {
@@ -129,11 +127,12 @@ func (a *app) runHardware(cmd *cobra.Command, selection string, o hardwareFlags)
 	case saves && len(nodes) != 1:
 		return usagef("--save-baseline copies from one machine, and %s are selected", count(len(nodes), "node"))
 	case saves:
-		return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-			request := api.BaselineRequest{Node: nodes[0].Name, Profile: o.baselineProfile}
-			done, err := api.CopyBaseline.Send(ctx, c, request, o.ChangeOptions)
+		request := api.BaselineRequest{Node: nodes[0].Name, Profile: o.baselineProfile}
+		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+			done, err := api.CopyBaseline.Send(ctx, c, request, o)
 			return done, withInventory(err)
-		})
+		}
+		return a.change(cmd, o.ChangeOptions, do)
 	}
 	return a.listHardware(cmd, nodes, o)
 }
@@ -165,9 +164,7 @@ func (a *app) listHardware(cmd *cobra.Command, nodes []api.NodeView, o hardwareF
 
 // saveHardware sets the hardware of a profile to what nodes found.
 func (a *app) saveHardware(cmd *cobra.Command, nodes []api.NodeView, profile string, o api.ChangeOptions) error {
-	status, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.Status, error) {
-		return c.Status(ctx)
-	})
+	status, err := a.fetchStatus(cmd.Context())
 	if err != nil {
 		return err
 	}

@@ -153,9 +153,7 @@ each file whose content of that revision is gone.`,
 			if err != nil {
 				return err
 			}
-			rollback := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return api.RollbackConfig.Send(ctx, c, api.RollbackRequest{Revision: to, Secrets: secrets}, o)
-			}
+			rollback := sender(api.RollbackConfig, api.RollbackRequest{Revision: to, Secrets: secrets})
 			asks := !yes && a.isTerminal(cmd.InOrStdin()) && a.isTerminal(cmd.OutOrStdout())
 			what := fmt.Sprintf("roll back to revision %d and delete ", to)
 			return a.changeThatMayDelete(cmd, !asks, what, o, rollback)
@@ -185,14 +183,12 @@ each line is a JSON object.`,
 				return err
 			}
 			w := watcher{out: cmd.OutOrStdout(), stderr: cmd.ErrOrStderr(), json: a.output == "json", after: fleet.Revision(after)}
-			if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				s, err := c.Status(ctx)
-				if after == 0 {
-					w.after = s.Revision
-				}
+			s, err := a.fetchStatus(cmd.Context())
+			if err != nil {
 				return err
-			}); err != nil {
-				return err
+			}
+			if after == 0 {
+				w.after = s.Revision
 			}
 			w.watch = func(ctx context.Context, after fleet.Revision, each func(api.WatchLine) error) error {
 				c, err := a.connect()

@@ -160,9 +160,7 @@ them as a fixed version.`,
 			if ref.Version == 0 {
 				return usagef("%s: want a version, such as %s:4; samara image list shows them", ref, ref)
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.PromoteImage.Send(ctx, c, api.None{}, o, ref.String())
-			})
+			return a.change(cmd, o, sender(api.PromoteImage, api.None{}, ref.String()))
 		},
 	}
 	changeFlags(cmd, &o)
@@ -196,9 +194,7 @@ as after an import. With --stage the present version stays current.`,
 			if err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.CopyImage.Send(ctx, c, api.CopyRequest{To: args[1], Stage: stage}, o, from.String())
-			})
+			return a.change(cmd, o, sender(api.CopyImage, api.CopyRequest{To: args[1], Stage: stage}, from.String()))
 		},
 	}
 	cmd.Flags().BoolVar(&stage, "stage", false, "keep the present version current, so that no node boots the copy yet")

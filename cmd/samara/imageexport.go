@@ -127,12 +127,9 @@ func (a *app) findVersion(cmd *cobra.Command, arg string) (v imageVersion, err e
 	if err != nil {
 		return v, err
 	}
-	err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		i, err := api.GetImage.Get(ctx, c, ref.String())
-		v.ref = fleet.ImageRef{Name: ref.Name, Version: cmp.Or(ref.Version, i.Current)}
-		v.ImageVersion, _ = i.Version(v.ref.Version)
-		return err
-	})
+	i, err := fetchFrom(cmd.Context(), a, api.GetImage, ref.String())
+	v.ref = fleet.ImageRef{Name: ref.Name, Version: cmp.Or(ref.Version, i.Current)}
+	v.ImageVersion, _ = i.Version(v.ref.Version)
 	return v, err
 }
 

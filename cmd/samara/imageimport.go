@@ -101,15 +101,11 @@ func isPlatformOf(platform, arch string) bool {
 
 // printImported prints a new version, and which nodes boot it next.
 func (a *app) printImported(cmd *cobra.Command, image string, v fleet.ImageVersion) error {
-	text := importedText(image, v)
-	if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		i, err := api.GetImage.Get(ctx, c, image)
-		text += nextBootsText(i, v.Number)
-		return err
-	}); err != nil {
+	i, err := fetchFrom(cmd.Context(), a, api.GetImage, image)
+	if err != nil {
 		return fmt.Errorf("added image %s:%d, but cannot list the nodes that boot it: %w", image, v.Number, err)
 	}
-	return a.print(cmd, result{data: v, text: text})
+	return a.print(cmd, result{data: v, text: importedText(image, v) + nextBootsText(i, v.Number)})
 }
 
 func importedText(image string, v fleet.ImageVersion) string {
@@ -144,10 +140,7 @@ func currentBeside(i fleet.Image, version int) (int, bool) {
 
 // importImage adds a version of an image, from a source as samara image import takes it. Its progress goes to standard error.
 func (a *app) importImage(cmd *cobra.Command, from, image, message string, o api.ImageSource, read oci.Options) (v fleet.ImageVersion, err error) {
-	if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error { // before long work
-		_, err := c.Status(ctx)
-		return err
-	}); err != nil {
+	if _, err := a.fetchStatus(cmd.Context()); err != nil { // before long work
 		return v, err
 	}
 	if read.Dir, err = cacheDir(); err != nil {

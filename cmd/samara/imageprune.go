@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -60,16 +59,11 @@ Whatever the policy, these versions stay:
 
 // pruneImages deletes versions. Unless yes is set, these are exactly the ones that the user has confirmed.
 func (a *app) pruneImages(cmd *cobra.Command, r api.PruneRequest, o api.ChangeOptions, yes bool) error {
-	var done api.Pruned
-	send := func(dryRun bool) error {
-		o.DryRun = dryRun
-		return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			done, err = api.PruneImages.Send(ctx, c, r, o)
-			return err
-		})
-	}
 	ask := !yes && !o.DryRun
-	if err := send(o.DryRun || ask); err != nil {
+	first := o
+	first.DryRun = o.DryRun || ask
+	done, err := send(cmd.Context(), a, api.PruneImages, r, first)
+	if err != nil {
 		return err
 	}
 	text := pruneTable(done, time.Now())
@@ -80,7 +74,7 @@ func (a *app) pruneImages(cmd *cobra.Command, r api.PruneRequest, o api.ChangeOp
 		if err := a.confirm(cmd, false, "delete "+count(len(r.Confirmed), "image version")); err != nil {
 			return err
 		}
-		if err := send(false); err != nil {
+		if done, err = send(cmd.Context(), a, api.PruneImages, r, o); err != nil {
 			return err
 		}
 		text = ""

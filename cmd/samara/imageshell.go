@@ -232,13 +232,11 @@ func (a *app) openImage(cmd *cobra.Command, ref fleet.ImageRef) (session *chroot
 			err = fmt.Errorf("%w in %s", unix.ENOSPC, dir)
 		}
 	}()
-	if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		view, err := api.GetImage.Get(ctx, c, fleet.ImageRef{Name: ref.Name}.String())
-		image, ref.Version = view.Image, cmp.Or(ref.Version, view.Current)
-		return err
-	}); err != nil {
+	view, err := fetchFrom(cmd.Context(), a, api.GetImage, fleet.ImageRef{Name: ref.Name}.String())
+	if err != nil {
 		return nil, image, err
 	}
+	image, ref.Version = view.Image, cmp.Or(ref.Version, view.Current)
 	v, _ := image.Version(ref.Version) // the download fails if there is none
 	root, err := a.downloadRoot(cmd, imageVersion{v, ref})
 	if err != nil {

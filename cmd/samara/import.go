@@ -50,21 +50,15 @@ func (i *importer) siteFlags(cmd *cobra.Command) {
 
 // run previews the import, asks for confirmation, and makes it. prepare sets i.Edit for the current configuration.
 func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Client) error) error {
-	where := func(_, name, _ string) (config.Position, bool) {
-		at, ok := i.positions[name]
-		return at, ok
-	}
 	if err := i.call(cmd.Context(), prepare); err != nil {
 		return err
 	}
 	i.KeepImages()
 	missing := i.AbsentImages()
-	try := i.options
-	try.DryRun = true
 	var plan api.Change
 	for tried := false; !tried; {
 		err := i.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			plan, err = i.change(ctx, c, missing, try, where)
+			plan, err = i.change(ctx, c, missing, asDryRun(i.options))
 			return err
 		})
 		if tried = err == nil; !tried && !i.LeaveOut(err) {
@@ -104,7 +98,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	}
 	i.options.If = append(i.options.If, fleet.Condition{Revision: plan.Revision}) // the change is the one that was confirmed
 	return i.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-		ch, err := i.change(ctx, c, i.Missing, i.options, where)
+		ch, err := i.change(ctx, c, i.Missing, i.options)
 		ch.Kept, ch.Warnings = i.stored.Kept, append(i.stored.Warnings, ch.Warnings...)
 		r := i.report(cmd, ch)
 		isShown := func(warning string) bool { return slices.Contains(plan.Warnings, warning) }
@@ -115,7 +109,13 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 }
 
 // change makes the edit without images that the cluster does not have, and with the overlays.
-func (i *importer) change(ctx context.Context, c *api.Client, missing []string, o api.ChangeOptions, where func(kind, name, path string) (config.Position, bool)) (api.Change, error) {
+func (i *importer) change(
+	ctx context.Context, c *api.Client, missing []string, o api.ChangeOptions,
+) (api.Change, error) {
+	where := func(_, name, _ string) (config.Position, bool) {
+		at, ok := i.positions[name]
+		return at, ok
+	}
 	edit := importplan.WithoutImages(i.Edit, missing)
 	o.If = slices.Concat(o.If, i.If)
 	o.Overwrite = []string{ownership.All} // an import starts from the present nodes

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/importer/importplan"
 	"github.com/samara-hpc/samara/internal/importer/warewulf"
 	"github.com/samara-hpc/samara/internal/importer/warewulfdiff"
@@ -60,11 +59,8 @@ func (i *importer) compareSite(cmd *cobra.Command, site *warewulf.Site) error {
 // leaveOutRejected removes the files and overlays that the cluster would reject, as an import does.
 func (i *importer) leaveOutRejected(ctx context.Context, c *api.Client) error {
 	missing := i.AbsentImages()
-	try := i.options
-	try.DryRun = true
-	nowhere := func(_, _, _ string) (config.Position, bool) { return config.Position{}, false }
 	for {
-		if _, err := i.change(ctx, c, missing, try, nowhere); err == nil || !i.LeaveOut(err) {
+		if _, err := i.change(ctx, c, missing, asDryRun(i.options)); err == nil || !i.LeaveOut(err) {
 			return err
 		}
 	}

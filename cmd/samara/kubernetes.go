@@ -63,9 +63,7 @@ To replace the token or the CA, run the whole command again.`,
 				return usagef("kubernetes set: add --token-file and --ca-file; " +
 					"the Secret of samara kubernetes manifest has both")
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.SetKubernetes.Send(ctx, c, q, o)
-			})
+			return a.change(cmd, o, sender(api.SetKubernetes, q))
 		},
 	}
 	for _, s := range secrets {

@@ -174,9 +174,7 @@ func (a *app) accept(cmd *cobra.Command, q api.AcceptRequest, yes bool, o api.Ch
 		})
 	}
 	if !q.Firmware && !o.DryRun && !yes {
-		preview := o
-		preview.DryRun = true
-		if err := send(preview); err != nil {
+		if err := send(asDryRun(o)); err != nil {
 			return err
 		}
 		q.Keys = mapSlice(done.Accepted, func(t fleet.EnrolledTPM) fleet.Digest { return t.Key })

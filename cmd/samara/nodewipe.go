@@ -68,32 +68,25 @@ the node has found more local disks than were listed with the order.`,
 
 // orderWipe orders a wipe. Unless q has serial numbers, it takes those that a dry run lists, after confirmation.
 func (a *app) orderWipe(cmd *cobra.Command, q api.WipeRequest, yes bool, o api.ChangeOptions) error {
-	var done api.WipeChange
-	send := func(o api.ChangeOptions) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			done, err = api.OrderWipe.Send(ctx, c, q, o)
-			return err
-		})
-	}
 	asks := len(q.Serials) == 0 && !o.DryRun && !yes
 	if len(q.Serials) == 0 && !o.DryRun {
-		preview := o
-		preview.DryRun = true
-		if err := send(preview); err != nil {
+		plan, err := send(cmd.Context(), a, api.OrderWipe, q, asDryRun(o))
+		if err != nil {
 			return err
 		}
-		q.Select = hostlist.Fold(mapSlice(done.Nodes, func(n api.WipeNode) string { return n.Name }))
-		_, q.Serials = wipedDisks(done)
+		q.Select = hostlist.Fold(mapSlice(plan.Nodes, func(n api.WipeNode) string { return n.Name }))
+		_, q.Serials = wipedDisks(plan)
+		if asks {
+			if err := printAside(cmd, a.formatWipeDisks(cmd, plan)); err != nil {
+				return err
+			}
+			if err := a.confirm(cmd, false, "erase "+describeWipe(plan)+" at the next boot"); err != nil {
+				return err
+			}
+		}
 	}
-	if asks {
-		if err := printAside(cmd, a.formatWipeDisks(cmd, done)); err != nil {
-			return err
-		}
-		if err := a.confirm(cmd, false, "erase "+describeWipe(done)+" at the next boot"); err != nil {
-			return err
-		}
-	}
-	if err := send(o); err != nil {
+	done, err := send(cmd.Context(), a, api.OrderWipe, q, o)
+	if err != nil {
 		return err
 	}
 	text := describeWipe(done) + " would be erased at the next boot (dry run)\n"

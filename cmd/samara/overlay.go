@@ -150,7 +150,7 @@ func (a *app) overlaySettings(cmd *cobra.Command, existing bool) *cobra.Command 
 		if existing && edit.Comment == nil && edit.OnChange == nil && edit.Warewulf == nil {
 			return errNoChange(cmd)
 		}
-		return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+		return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 			_, err := findOverlay(ctx, c, args[0])
 			if err == nil && !existing {
 				return api.Change{}, fmt.Errorf("overlay %s: %w; samara overlay show %s lists its files", args[0], fleet.ErrExists, args[0])
@@ -183,9 +183,8 @@ comes with Samara then has its own files again.`,
 		ValidArgsFunction: a.completeArgs(1, overlayNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return a.confirmedChange(cmd, yes, "delete "+strings.Join(args[1:], ", ")+" of overlay "+args[0], o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-					return api.ChangeOverlay.Send(ctx, c, api.OverlayChange{Delete: args[1:]}, o, args[0])
-				})
+				do := sender(api.ChangeOverlay, api.OverlayChange{Delete: args[1:]}, args[0])
+				return a.confirmedChange(cmd, yes, "delete "+strings.Join(args[1:], ", ")+" of overlay "+args[0], o, do)
 			}
 			return a.confirmedChange(cmd, yes, "delete overlay "+args[0], o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 				return c.Edit(ctx, fleet.Delete(fleet.ObjectOverlay, args[0]), o)

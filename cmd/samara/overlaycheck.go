@@ -80,11 +80,8 @@ first node that it concerns, and then asks. --to goes back to an earlier version
   samara overlay upgrade --yes`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			try := o
-			try.DryRun = true
-			plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.OverlayUpgrade, error) {
-				return api.SetOverlayVersion.Send(ctx, c, fleet.SetOverlayVersion{Version: version}, try)
-			})
+			q := fleet.SetOverlayVersion{Version: version}
+			plan, err := send(cmd.Context(), a, api.SetOverlayVersion, q, asDryRun(o))
 			if errors.As(err, new(*fleet.Refusal)) {
 				return fmt.Errorf("%w; for all that must be corrected first: samara overlay check", err)
 			}
@@ -108,8 +105,8 @@ first node that it concerns, and then asks. --to goes back to an earlier version
 				return err
 			}
 			o.If = append(o.If, fleet.Condition{Revision: plan.Revision}) // what was shown is what is done
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				done, err := api.SetOverlayVersion.Send(ctx, c, fleet.SetOverlayVersion{Version: version}, o)
+			return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+				done, err := api.SetOverlayVersion.Send(ctx, c, q, o)
 				return done.Change, err
 			})
 		},

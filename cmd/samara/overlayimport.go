@@ -169,7 +169,7 @@ const maxOverlayAttempts = 8
 func (a *app) changeOverlay(cmd *cobra.Command, name string, o api.ChangeOptions,
 	compute func(present api.OverlayView) (_ api.OverlayChange, warnings []string, _ error),
 ) error {
-	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+	return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 		for attempt := 1; ; attempt++ {
 			present, err := findOverlay(ctx, c, name)
 			if err != nil && !errors.Is(err, fleet.ErrNotFound) {

@@ -206,10 +206,9 @@ and not stored.`,
 		}
 		o.Manager = fleet.ByPowerTrust
 		fingerprints := mapSlice(fresh, func(r power.Result) string { return r.Certificate })
-		err = a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-			return api.PatchConfig.Send(ctx, c, api.Patch{Kind: fleet.ObjectNode, Select: strings.Join(names, ","),
-				Set: []api.FieldValue{{Field: "bmc.certificate", Value: strings.Join(fingerprints, ",")}}}, o)
-		})
+		certificates := api.FieldValue{Field: "bmc.certificate", Value: strings.Join(fingerprints, ",")}
+		p := api.Patch{Kind: fleet.ObjectNode, Select: strings.Join(names, ","), Set: []api.FieldValue{certificates}}
+		err = a.change(cmd, o, sender(api.PatchConfig, p))
 		return cmp.Or(err, failed)
 	}
 	yesFlag(cmd, &yes)

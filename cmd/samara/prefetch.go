@@ -42,10 +42,7 @@ that were asked have the version. A rollout prefetches by itself.`,
 				return err
 			}
 			q.Select = joinArgs(args[1:])
-			request := func(ctx context.Context, c *api.Client) ([]api.PrefetchGroup, error) {
-				return api.PrefetchImage.Send(ctx, c, q, o)
-			}
-			groups, err := fetch(cmd.Context(), a, request)
+			groups, err := send(cmd.Context(), a, api.PrefetchImage, q, o)
 			if err != nil {
 				return err
 			}

@@ -82,9 +82,7 @@ model, read the result back, and by default pause at the first failure.`,
 				q.MaxFailures = ""
 			}
 			if (!yes || q.IsUpdate()) && !o.DryRun { // the differences are shown even with --yes
-				plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
-					return api.StartRollout.Send(ctx, c, q, api.ChangeOptions{DryRun: true})
-				})
+				plan, err := send(cmd.Context(), a, api.StartRollout, q, api.ChangeOptions{DryRun: true})
 				if err != nil {
 					return err
 				}
@@ -161,9 +159,7 @@ The command asks first if a later version is the current one.`,
 			if err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.PromoteRollout.Send(ctx, c, api.None{}, o, v.Name)
-			})
+			return a.change(cmd, o, sender(api.PromoteRollout, api.None{}, v.Name))
 		},
 	}
 	yesFlag(cmd, &yes)

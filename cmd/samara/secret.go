@@ -43,7 +43,7 @@ secret restore". Setting the same content again changes nothing.`,
 			if err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+			return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 				done, err := api.SetSecret.Send(ctx, c, api.SecretContent{Path: args[0], Content: content}, o)
 				if flaw, ok := textfile.FindFlaw(content); ok {
 					done.Warnings = append(done.Warnings, flaw.Warning("secret "+args[0]))
@@ -135,7 +135,7 @@ first.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, previousSecrets),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+			return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 				return c.RestoreSecret(ctx, args[0], o)
 			})
 		},

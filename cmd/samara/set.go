@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"strings"
@@ -140,10 +139,7 @@ func (a *app) newDelete(kind string, cmd *cobra.Command) *cobra.Command {
 		if yes || o.DryRun {
 			return a.patch(cmd, p, nil, o)
 		}
-		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-			return api.PatchConfig.Send(ctx, c, p, o)
-		}
-		plan, err := a.preview(cmd, o, do)
+		plan, err := a.preview(cmd, o, sender(api.PatchConfig, p))
 		if err != nil {
 			return err
 		}

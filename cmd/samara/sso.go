@@ -131,9 +131,7 @@ before their group was first mapped get its role at their next login.`,
 			if q.Role == "" {
 				return usagef("sso map: add --role with planner, viewer, technician, operator or admin")
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.MapGroup.Send(ctx, c, q, o)
-			})
+			return a.change(cmd, o, sender(api.MapGroup, q))
 		},
 	}
 	f := cmd.Flags()
@@ -191,10 +189,7 @@ func (a *app) questionCommand(
 	var yes bool
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-			return e.Send(ctx, c, api.None{}, o)
-		}
-		return a.confirmedChange(cmd, yes, question, o, do)
+		return a.confirmedChange(cmd, yes, question, o, sender(e, api.None{}))
 	}
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)

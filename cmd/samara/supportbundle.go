@@ -121,7 +121,7 @@ func (b *bundle) collect(ctx context.Context) (files []redact.File, err error) {
 	if t.local() {
 		b.addHost(ctx)
 	}
-	status, err := fetch(ctx, b.app, func(ctx context.Context, c *api.Client) (api.Status, error) { return c.Status(ctx) })
+	status, err := b.app.fetchStatus(ctx)
 	if err != nil && (!t.local() || ctx.Err() != nil) {
 		return nil, err
 	}

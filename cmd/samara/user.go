@@ -207,9 +207,7 @@ other nodes. To change a role, delete the user and add them again.`,
 			if nodes == "" {
 				return usagef("user set %s: give the nodes with --nodes, such as @rack3 or @all", args[0])
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.SetUserNodes.Send(ctx, c, api.UserNodes{Nodes: nodes}, o, args[0])
-			})
+			return a.change(cmd, o, sender(api.SetUserNodes, api.UserNodes{Nodes: nodes}, args[0]))
 		},
 	}
 	cmd.Flags().StringVar(&nodes, "nodes", "", nodesUsage)
@@ -237,9 +235,8 @@ certificate.`,
 			if err := fleet.CheckUserName(args[0]); err != nil {
 				return err
 			}
-			return a.confirmedChange(cmd, yes, "delete user "+args[0]+" and revoke all certificates", o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return api.DeleteUser.Send(ctx, c, api.None{}, o, args[0])
-			})
+			what := "delete user " + args[0] + " and revoke all certificates"
+			return a.confirmedChange(cmd, yes, what, o, sender(api.DeleteUser, api.None{}, args[0]))
 		},
 	}
 	yesFlag(cmd, &yes)

@@ -57,9 +57,7 @@ One of the files may be -, which is standard input.`,
 			if err := readSecretFlags(cmd, secrets); err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return api.AddWebhook.Send(ctx, c, q, o)
-			})
+			return a.change(cmd, o, sender(api.AddWebhook, q))
 		},
 	}
 	f := cmd.Flags()
