@@ -33,9 +33,7 @@ func formatExplanation(e api.Explanation) string {
 	var t table
 	t.add("node", e.Node)
 	t.add("boots", map[bool]string{true: "yes", false: "no"}[e.Boots])
-	for _, obstacle := range e.Obstacles {
-		t.add("obstacle", obstacle)
-	}
+	t.addEach("obstacle", e.Obstacles)
 	for _, note := range e.Notes {
 		repeats := func(p api.Problem) bool {
 			return strings.HasSuffix(note, strings.TrimPrefix(strings.TrimPrefix(p.What, "node "), e.Node+": "))
@@ -49,17 +47,11 @@ func formatExplanation(e api.Explanation) string {
 		t.add("  fix", p.Fix)
 		t.add("  code", problemCode(p, time.Now()))
 	}
-	if e.Discoverable != "" {
-		t.add("discovery", e.Discoverable)
-	}
+	t.addIfSet("discovery", e.Discoverable)
 	for _, i := range e.Interfaces {
 		t.add("interface", strings.Join(orDashes(i.Name, i.MAC.String(), addressText(i.IP), i.Network), "  "))
-		if i.Answer != "" {
-			t.add("  dhcp", i.Answer)
-		}
-		for _, script := range i.Scripts {
-			t.add("  script", script)
-		}
+		t.addIfSet("  dhcp", i.Answer)
+		t.addEach("  script", i.Scripts)
 	}
 	if e.Image != nil {
 		image := fmt.Sprintf("%s:%d", e.Image.Name, e.Image.Version)
@@ -69,9 +61,7 @@ func formatExplanation(e api.Explanation) string {
 		t.add("image", image)
 		t.add("kernel", strings.TrimSpace(e.Image.KernelRelease+" "+e.Image.Arch))
 	}
-	for _, loader := range e.Loaders {
-		t.add("loader", loader)
-	}
+	t.addEach("loader", e.Loaders)
 	t.add("kernel args", orDash(strings.Join(e.Arguments, " ")))
 	if len(e.Settings) == 0 {
 		return t.String()
@@ -131,9 +121,7 @@ func formatBoot(b fleet.Boot) string {
 	head.add("boot", orDash(b.ID))
 	head.add("mac", b.MAC.String())
 	head.add("started", first.Format(time.RFC3339))
-	if b.Disks.Root != "" {
-		head.add("root", string(b.Disks.Root))
-	}
+	head.addIfSet("root", string(b.Disks.Root))
 	phases := table{head: []string{"PHASE", "AT", "DURATION", "", "DETAIL"}}
 	seconds := func(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
 	for i, p := range b.Phases {

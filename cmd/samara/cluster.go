@@ -62,9 +62,7 @@ func clusterTable(c api.ClusterView, pin string) table {
 	}
 	addServices(&t, c.Services)
 	addLimits(&t, c.Limits)
-	for _, key := range c.AuthorizedKeys {
-		t.add("ssh key", key)
-	}
+	t.addEach("ssh key", c.AuthorizedKeys)
 	return t
 }
 

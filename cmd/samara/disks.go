@@ -129,11 +129,7 @@ func describeContent(c fleet.DiskContent) string {
 
 // nextBoot returns what a node has done with its disks in this boot, and what it does in the next one.
 func nextBoot(f diskcheck.Forecast, enabled bool) (t table) {
-	add := func(label, text string) {
-		if text != "" {
-			t.add("  "+label, text)
-		}
-	}
+	add := func(label, text string) { t.addIfSet("  "+label, text) }
 	if f.Running.Root != "" {
 		add("running", "root mode "+string(f.Running.Root))
 	}

@@ -126,10 +126,7 @@ func newNetworkList(a *app) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		networks, err := api.ListNetworks.Get(ctx, c)
-		t := table{head: networkColumns()}
-		for _, n := range networks {
-			t.add(networkCells(n)...)
-		}
+		t := table{head: networkColumns(), rows: mapSlice(networks, networkCells)}
 		return result{data: networks, table: t, names: mapSlice(networks, func(n fleet.Network) string { return n.Name })}, err
 	})
 }

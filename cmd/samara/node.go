@@ -137,9 +137,7 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	t.add("name", n.Name)
 	t.add("image", orDash(n.Image.String()))
 	t.add("running", orDash(n.Running.String()))
-	if n.RunningRoot != "" {
-		t.add("running root", string(n.RunningRoot))
-	}
+	t.addIfSet("running root", string(n.RunningRoot))
 	t.add("next boot", orDash(n.Next.String()))
 	if len(n.RebootPending) > 0 {
 		t.add("reboot pending", strings.Join(n.RebootPending, ", ")+": changed since it booted")
@@ -167,38 +165,24 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	for _, path := range n.Secrets {
 		t.add(path, "(set, hidden)")
 	}
-	for _, line := range api.DescribeStored(n.Stored) {
-		t.add("note", line)
-	}
+	t.addEach("note", api.DescribeStored(n.Stored))
 	t.add("state", nodeState(n, now))
 	t.add("since", ago(n.Since, now))
-	if note := n.LivenessNote(); note != "" {
-		t.add("note", note)
-	}
+	t.addIfSet("note", n.LivenessNote())
 	if n.Maintenance != nil {
 		t.add("maintenance", describeMaintenance(*n.Maintenance))
 	}
-	if n.Failure != "" {
-		t.add("failure", n.Failure)
-	}
-	for _, fault := range n.Degraded {
-		t.add("degraded", fault.String())
-	}
-	for _, warning := range n.Warnings {
-		t.add("warning", warning)
-	}
+	t.addIfSet("failure", n.Failure)
+	t.addEach("degraded", mapSlice(n.Degraded, fleet.Fault.String))
+	t.addEach("warning", n.Warnings)
 	switch {
 	case n.SeedingEnded:
 		t.add("seeding", "stopped ("+n.SeedingPaused+")")
 	case n.SeedingPaused != "":
 		t.add("seeding", "paused ("+n.SeedingPaused+")")
 	}
-	for _, line := range n.Console {
-		t.add("console", line)
-	}
-	for _, line := range n.Crash {
-		t.add("crash before", line)
-	}
+	t.addEach("console", n.Console)
+	t.addEach("crash before", n.Crash)
 	return t
 }
 

@@ -84,6 +84,20 @@ const (
 
 func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
 
+// addIfSet adds a row with a label and a value, unless the value is empty.
+func (t *table) addIfSet(label, value string) {
+	if value != "" {
+		t.add(label, value)
+	}
+}
+
+// addEach adds a row with the label for each value.
+func (t *table) addEach(label string, values []string) {
+	for _, value := range values {
+		t.add(label, value)
+	}
+}
+
 // String aligns the columns, two spaces apart, without trailing spaces.
 func (t table) String() string {
 	all := t.rows

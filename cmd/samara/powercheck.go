@@ -82,11 +82,7 @@ func describeCheck(c power.Check) string {
 		return ""
 	}
 	var t table
-	add := func(name, value string) {
-		if value != "" {
-			t.add("  "+name, value)
-		}
-	}
+	add := func(name, value string) { t.addIfSet("  "+name, value) }
 	add("protocol", c.Protocol)
 	add("bmc", c.BMC)
 	if c.System != "" {

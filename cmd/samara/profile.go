@@ -150,9 +150,7 @@ func newProfileShow(a *app) *cobra.Command {
 		for _, path := range p.Secrets {
 			t.add(path, "(set, hidden)")
 		}
-		for _, line := range api.DescribeStored(p.Stored) {
-			t.add("note", line)
-		}
+		t.addEach("note", api.DescribeStored(p.Stored))
 		return result{data: p, table: t}, err
 	})
 }

@@ -109,9 +109,7 @@ func addServices(t *table, s fleet.Services) {
 	if len(s.DNS.Forward) > 0 {
 		t.add("dns forward", strings.Join(s.DNS.Forward, ", "))
 	}
-	for _, record := range s.DNS.Records {
-		t.add("dns record", record)
-	}
+	t.addEach("dns record", s.DNS.Records)
 	t.add("controller time", onOff(s.ControllerTime))
 	t.add("switch ports", string(cmp.Or(s.SwitchPorts, fleet.SwitchPortsOff)))
 	t.add("bmc write", onOff(s.BMCWrite))

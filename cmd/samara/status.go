@@ -76,9 +76,7 @@ func statusTable(s api.Status) table {
 	if len(s.Controllers) > 0 {
 		t.add("quorum", formatQuorum(s.Controllers))
 	}
-	if versions := mixedVersions(s.Controllers); versions != "" {
-		t.add("versions", versions)
-	}
+	t.addIfSet("versions", mixedVersions(s.Controllers))
 	if stop := s.Stop; stop != nil {
 		label := map[bool]string{false: "stopping", true: "stopped"}[stop.Done]
 		t.add(label, printable(fmt.Sprintf("%s by %s, in operation %s (reason: %s)",
