@@ -281,8 +281,7 @@ func editFromFiles(ctx context.Context, c *api.Client, e fleet.Edit, o api.Chang
 
 // withPosition adds to err the position of the object and field that it is about.
 func withPosition(err error, where func(kind, name, path string) (config.Position, bool)) error {
-	var r *fleet.Refusal
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*fleet.Refusal](err); ok {
 		if at, ok := where(r.Object.Kind, r.Object.Name, r.Field); ok {
 			return fmt.Errorf("%s: %w", at, err)
 		}
@@ -371,10 +370,8 @@ func printParseErrors(stderr io.Writer, err error) error {
 	if !errors.As(err, &faults) || len(faults) < 2 {
 		return err
 	}
-	for _, f := range faults {
-		if _, err := fmt.Fprintln(stderr, printable(f.String())); err != nil {
-			return err
-		}
+	if _, err := io.WriteString(stderr, formatLines(mapSlice(faults, config.ParseError.String))); err != nil {
+		return err
 	}
 	return usagef("%d errors; nothing was changed", len(faults))
 }

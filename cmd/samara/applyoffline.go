@@ -46,11 +46,7 @@ func printInputErrors(cmd *cobra.Command, errs []error) error {
 	if len(errs) == 1 {
 		return usageError{errs[0]}
 	}
-	var lines string
-	for _, err := range errs {
-		lines += printable(err.Error()) + "\n"
-	}
-	if err := printAside(cmd, firstLines(lines)); err != nil {
+	if err := printAside(cmd, firstLines(formatLines(mapSlice(errs, error.Error)))); err != nil {
 		return err
 	}
 	return usagef("%d errors in the files", len(errs))

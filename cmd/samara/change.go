@@ -167,8 +167,7 @@ func (a *app) patch(cmd *cobra.Command, p api.Patch, fields []fieldChange, o api
 	p.Set = fieldValues(fields)
 	return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 		ch, err := api.PatchConfig.Send(ctx, c, p, o)
-		var r *fleet.Refusal
-		if errors.As(err, &r) {
+		if r, ok := errors.AsType[*fleet.Refusal](err); ok {
 			if at := slices.IndexFunc(fields, func(f fieldChange) bool { return f.field == r.Field }); at >= 0 {
 				err = &fleet.Refusal{Object: r.Object, Field: flagOrField(fields[at]), Err: r.Err}
 			}

@@ -309,7 +309,7 @@ type readFlags struct {
 func (f *readFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.consistency, "consistency", "", "consistency `level`: default (all acknowledged changes), linearizable (confirmed by a majority) or stale (the controller's own copy)")
 	cmd.Flags().BoolVar(&f.stale, "stale", false, "same as --consistency stale")
-	completeFlag(cmd, "consistency", cobra.FixedCompletions([]string{string(fleet.Stale), string(fleet.Default), string(fleet.Linearizable)}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "consistency", fixedWords(fleet.Stale, fleet.Default, fleet.Linearizable))
 }
 
 // level returns the consistency that the flags ask for; "" if none does.

@@ -181,9 +181,7 @@ func (a *app) changeContexts(cmd *cobra.Command, name string, use bool,
 	if err := a.print(cmd, r); err != nil || !use || selected == name {
 		return err
 	}
-	_, err := fmt.Fprintf(cmd.ErrOrStderr(), "warning: SAMARA_SOCKET or SAMARA_CONTEXT selects context %s instead; "+
-		"unset it\n", printable(selected))
-	return err
+	return printWarnings(cmd, "SAMARA_SOCKET or SAMARA_CONTEXT selects context "+selected+" instead; unset it")
 }
 
 func newContextUse(a *app) *cobra.Command {

@@ -71,10 +71,7 @@ port with ssh -L, and name the near end of the tunnel with --at.`,
 	f.StringVar(&life, "life", session.DefaultLife.String(), "`duration` of the session, such as 8h or 30d")
 	f.StringVar(&valid, "valid", session.DefaultValid.String(), "`duration` in which the link must be opened")
 	f.StringVar(&at, "at", "", "`host:port` at which your browser reaches the controller, such as localhost:7604")
-	roles := []string{
-		string(fleet.UserViewer), string(fleet.UserTechnician), string(fleet.UserOperator), string(fleet.UserAdmin),
-	}
-	completeFlag(cmd, "role", cobra.FixedCompletions(roles, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "role", fixedWords(fleet.UserViewer, fleet.UserTechnician, fleet.UserOperator, fleet.UserAdmin))
 	return cmd
 }
 

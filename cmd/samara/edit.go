@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -227,19 +228,7 @@ func (e *editSession) editText() ([]byte, error) {
 		}
 	}
 	fmt.Fprintf(&text, "# Edit the %ss below, then save and exit. Exit without a change to abort.\n%s", e.kind, e.text)
-	dir, remove, err := atomicfile.ScratchDir()
-	if err != nil {
-		return nil, err
-	}
-	defer remove()
-	path := filepath.Join(dir, e.kind+"s.yaml")
-	if err := os.WriteFile(path, text.Bytes(), 0o600); err != nil {
-		return nil, err
-	}
-	if err := e.app.runEditor(e.cmd, path); err != nil {
-		return nil, err
-	}
-	edited, err := os.ReadFile(path)
+	edited, err := editInFile(e.app, e.cmd, e.kind+"s.yaml", text.Bytes(), io.ReadAll)
 	if text, err := textfile.Decode(edited); err == nil && text.Note == "" { // else the parser reports the fault
 		edited = []byte(text.Content)
 	}
@@ -249,14 +238,31 @@ func (e *editSession) editText() ([]byte, error) {
 	return edited, err
 }
 
-// runEditor runs the user's text editor on a file.
-func (a *app) runEditor(cmd *cobra.Command, file string) error {
+// editInFile runs the user's text editor on a temporary file with a name and a text. It returns what read makes of the
+// file afterwards.
+func editInFile[T any](
+	a *app, cmd *cobra.Command, name string, text []byte, read func(io.Reader) (T, error),
+) (none T, _ error) {
+	dir, remove, err := atomicfile.ScratchDir()
+	if err != nil {
+		return none, err
+	}
+	defer remove()
+	file := filepath.Join(dir, name)
+	if err := os.WriteFile(file, text, 0o600); err != nil {
+		return none, err
+	}
 	run := exec.CommandContext(cmd.Context(), "sh", "-c", a.editor+` "$1"`, "sh", file) // $EDITOR may contain arguments
 	run.Stdin, run.Stdout, run.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
 	if err := run.Run(); err != nil {
-		return fmt.Errorf("editor %s: %w; nothing was changed", a.editor, err)
+		return none, fmt.Errorf("editor %s: %w; nothing was changed", a.editor, err)
 	}
-	return nil
+	edited, err := os.Open(file)
+	if err != nil {
+		return none, err
+	}
+	defer func() { _ = edited.Close() }()
+	return read(edited)
 }
 
 // saveText keeps the text in a file after an error that it did not cause.

@@ -77,7 +77,7 @@ goes on and misses nothing. With -o json, each line is then a JSON object.`,
 	refuseEmpty(cmd, "node", "user", "kind", "since", "until")
 	completeFlag(cmd, "node", a.completeNodes)
 	a.completeFlagNames(cmd, "user", userNames)
-	completeFlag(cmd, "kind", cobra.FixedCompletions(kinds, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "kind", fixedWords(kinds...))
 	return cmd
 }
 

@@ -17,8 +17,9 @@ import (
 	"github.com/samara-hpc/samara/internal/change/form"
 )
 
-func fixedWords(words ...string) completion {
-	return cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp)
+func fixedWords[S ~string](words ...S) completion {
+	texts := mapSlice(words, func(word S) string { return string(word) })
+	return cobra.FixedCompletions(texts, cobra.ShellCompDirectiveNoFileComp)
 }
 
 // completeField completes the value of a field: with its words, with the objects that it may name, or else with the

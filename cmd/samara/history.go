@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
@@ -235,9 +236,7 @@ func (w *watcher) run(ctx context.Context) error {
 				return err
 			}
 		}
-		select {
-		case <-time.After(reconnectDelay):
-		case <-ctx.Done():
+		if retry.Sleep(ctx, reconnectDelay) != nil {
 			return ctx.Err()
 		}
 	}

@@ -88,7 +88,7 @@ next. With --stage they keep the present one, until "samara image promote".`,
 	cmd.Flags().BoolVar(&o.Firmware, "firmware", false, "also add optional firmware of network cards to the initramfs")
 	cmd.Flags().StringVar(&o.Compression, "compression", "",
 		"`method` for the image: zstd, xz or gzip (default the first that its kernels read)")
-	completeFlag(cmd, "compression", cobra.FixedCompletions(squashfs.Compressions(), cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "compression", fixedWords(squashfs.Compressions()...))
 	cmd.Flags().BoolVar(&o.Stage, "stage", false, "keep the present version current, so that no node boots the new one yet")
 	return cmd
 }

@@ -60,6 +60,6 @@ does not add again what was deleted here. The report lists both. With
 	i.siteFlags(cmd)
 	cmd.Flags().BoolVar(&compare, "compare", false, "change nothing, and compare the nodes' files with Warewulf's")
 	cmd.Flags().StringVar(&release, "release", "", "`release` of Warewulf, such as 4.4; default: as its files show")
-	completeFlag(cmd, "release", cobra.FixedCompletions(warewulf.Releases[:], cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "release", fixedWords(warewulf.Releases[:]...))
 	return cmd
 }

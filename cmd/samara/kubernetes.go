@@ -66,10 +66,7 @@ To replace the token or the CA, run the whole command again.`,
 			return a.change(cmd, o, sender(api.SetKubernetes, q))
 		},
 	}
-	for _, s := range secrets {
-		cmd.Flags().String(s.name, "", s.usage)
-	}
-	refuseEmpty(cmd, "token-file", "ca-file")
+	addSecretFlags(cmd, secrets)
 	changeFlags(cmd, &o)
 	return cmd
 }

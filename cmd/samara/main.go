@@ -175,15 +175,13 @@ const (
 )
 
 func exitStatus(err error) int {
-	var command commandError
-	if errors.As(err, &command) {
+	if command, ok := errors.AsType[commandError](err); ok {
 		return int(command)
 	}
 	if errors.As(err, new(uncheckedError)) {
 		return exitUnchecked
 	}
-	var usage usageError
-	if errors.As(err, &usage) {
+	if errors.As(err, new(usageError)) {
 		return exitInvalid
 	}
 	for _, invalid := range []error{fleet.ErrInvalid, fleet.ErrExists, fleet.ErrJoin, identity.ErrJoinToken, hostlist.ErrSyntax} {
@@ -294,7 +292,7 @@ for any other error.`
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return a.checkOutput(cmd) }
 	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
-	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json", "yaml", "name", "csv"}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(root, "output", fixedWords("table", "json", "yaml", "name", "csv"))
 	nameArgumentErrors(root)
 	acceptFlagAliases(root)
 	readAllLines(root)

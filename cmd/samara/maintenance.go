@@ -51,7 +51,7 @@ command to change the reason or the end, or to switch the nodes off.`,
 		},
 	}
 	cmd.Flags().StringVar((*string)(&q.Power), "power", "", "`off` shuts the nodes down once they have no jobs")
-	completeFlag(cmd, "power", cobra.FixedCompletions([]string{"off"}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "power", fixedWords("off"))
 	cmd.Flags().StringVar(&until, "until", "", "`time` at which it is meant to end, such as 4h, 2d or '2026-01-31 14:30'")
 	refuseEmpty(cmd, "power", "until")
 	o.add(cmd)
@@ -131,19 +131,16 @@ func maintenanceTable(all []fleet.Maintenance, views []api.NodeView) table {
 		fleet.Maintenance
 		state string
 	}
-	var rows []row
-	nodes := map[row][]string{}
-	for _, m := range all {
+	rowOf := func(m fleet.Maintenance) row {
 		r := row{m, maintenanceState(m.Stage, isOff[m.Node])}
 		r.Node = ""
-		if nodes[r] == nil {
-			rows = append(rows, r)
-		}
-		nodes[r] = append(nodes[r], m.Node)
+		return r
 	}
 	t := table{head: []string{"NODES", "STATE", "SINCE", "UNTIL", "BY", "REASON"}}
-	for _, r := range rows {
-		t.add(fleet.FoldNames(nodes[r]), r.state, ago(r.Since, time.Now()), minuteOrDash(r.Until), r.Author,
+	for _, alike := range groupBy(all, rowOf) {
+		r := rowOf(alike[0])
+		nodes := mapSlice(alike, func(m fleet.Maintenance) string { return m.Node })
+		t.add(fleet.FoldNames(nodes), r.state, ago(r.Since, time.Now()), minuteOrDash(r.Until), r.Author,
 			printable(r.Reason))
 	}
 	return t

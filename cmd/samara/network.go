@@ -95,7 +95,7 @@ func networkFlags(cmd *cobra.Command) {
 	f.String("migrate-from", "", "`address` of another boot server, which keeps booting all nodes but those with --netboot; \"\" for none")
 	f.String("dhcp", string(fleet.DHCPFull), "DHCP `mode`: full, proxy (next to another DHCP server) or off")
 	f.Bool("no-router", false, "the IPv6 network has no router, so controllers advertise its subnet")
-	completeFlag(cmd, "dhcp", cobra.FixedCompletions([]string{string(fleet.DHCPFull), string(fleet.DHCPProxy), string(fleet.DHCPOff)}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "dhcp", fixedWords(fleet.DHCPFull, fleet.DHCPProxy, fleet.DHCPOff))
 }
 
 // networkChanges returns what the given flags change.
@@ -211,7 +211,7 @@ For an IPv6 network there are rules only for dnsmasq, and not with --dhcp proxy.
 		return result{data: all, text: text}, err
 	})
 	cmd.Flags().StringVar(&format, "format", "dhcpd", "`format` of the file: dhcpd or dnsmasq")
-	completeFlag(cmd, "format", cobra.FixedCompletions([]string{"dhcpd", "dnsmasq"}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "format", fixedWords("dhcpd", "dnsmasq"))
 	return cmd
 }
 

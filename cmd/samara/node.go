@@ -224,7 +224,7 @@ machine at that port, whenever it boots.`,
 				if err != nil {
 					return result{}, err
 				}
-				names := mapSlice(nodes, func(n api.NodeView) string { return n.Name })
+				names := namesOfNodes(nodes)
 				ch, err := api.DiscoverNodes.Send(ctx, c, fleet.SetDiscoverable{Names: names, Until: until}, o)
 				text := hostlist.Fold(names) + ": discovery off"
 				if !off {

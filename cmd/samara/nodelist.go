@@ -84,10 +84,7 @@ with --fields.`,
 		if err != nil {
 			return result{}, err
 		}
-		items := make([]listItem, len(nodes))
-		for i := range nodes {
-			items[i] = nodeItem(nodes[i], now, a.output != "table")
-		}
+		items := mapSlice(nodes, func(n *api.NodeView) listItem { return nodeItem(n, now, a.output != "table") })
 		if len(args) == 0 {
 			slices.SortFunc(items, func(a, b listItem) int { return hostlist.Compare(a.name, b.name) })
 		}

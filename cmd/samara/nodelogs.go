@@ -82,11 +82,8 @@ func (a *app) nodeLogs(cmd *cobra.Command, o logOptions) error {
 	case len(log.Lines)+len(log.Notes) == 0:
 		log.Notes = []string{"controllers have no lines of this boot; its agent may be of a release that sends none"}
 	}
-	var text strings.Builder
-	for _, l := range log.Lines {
-		text.WriteString(formatLogLine(l))
-	}
-	if err := a.print(cmd, result{data: log, text: text.String()}); err != nil {
+	text := strings.Join(mapSlice(log.Lines, formatLogLine), "")
+	if err := a.print(cmd, result{data: log, text: text}); err != nil {
 		return err
 	}
 	return printWarnings(cmd, log.Notes...)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/csv"
 	"encoding/json"
 	"fmt"
@@ -136,10 +137,7 @@ func (t table) String() string {
 // takes no cell for a formula.
 func (t table) writeCSV(w io.Writer) error {
 	out := csv.NewWriter(w)
-	rows := [][]string{make([]string, len(t.head))}
-	for i, cell := range t.head {
-		rows[0][i] = strings.ToLower(cell)
-	}
+	rows := [][]string{mapSlice(t.head, strings.ToLower)}
 	for _, row := range t.rows {
 		cells := make([]string, max(len(t.head), len(row)))
 		for i, cell := range row {
@@ -215,12 +213,7 @@ func yamlNode(tokens *json.Decoder) (*yaml.Node, error) {
 }
 
 // orDash returns s, or "-" if it is empty.
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func orDash(s string) string { return cmp.Or(s, "-") }
 
 func orDashes(cells ...string) []string { return mapSlice(cells, orDash) }
 

@@ -5,9 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"io"
 	"path"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,7 +14,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
@@ -40,7 +38,8 @@ edit it with .ww added to its path. It keeps its mode and owner.`,
 			if err != nil {
 				return err
 			}
-			after, err := a.editText(cmd, args[1], before)
+			read := func(r io.Reader) (*overlaydir.Tree, error) { return overlaydir.ReadStream(r, args[1], args[1]) }
+			after, err := editInFile(a, cmd, path.Base(args[1]), before, read)
 			if err != nil {
 				return err
 			}
@@ -79,28 +78,6 @@ func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, 
 		return err
 	})
 	return text, err
-}
-
-// editText runs the text editor on the text of the file at a path.
-func (a *app) editText(cmd *cobra.Command, at string, text []byte) (*overlaydir.Tree, error) {
-	dir, remove, err := atomicfile.ScratchDir()
-	if err != nil {
-		return nil, err
-	}
-	defer remove()
-	file := filepath.Join(dir, path.Base(at))
-	if err := os.WriteFile(file, text, 0o600); err != nil {
-		return nil, err
-	}
-	if err := a.runEditor(cmd, file); err != nil {
-		return nil, err
-	}
-	edited, err := os.Open(file)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = edited.Close() }()
-	return overlaydir.ReadStream(edited, at, at)
 }
 
 func newOverlayChmod(a *app) *cobra.Command {

@@ -136,8 +136,8 @@ func (a *app) importFile(cmd *cobra.Command, args []string, take overlaydir.Opti
 		return err
 	}
 	if strings.HasSuffix(name, fleet.TemplateSuffix) && !strings.HasSuffix(at, fleet.TemplateSuffix) {
-		const warning = "warning: nodes get %s as it is, since only a path that ends with %s is a template\n"
-		if _, err := fmt.Fprintf(cmd.ErrOrStderr(), warning, printable(at), fleet.TemplateSuffix); err != nil {
+		const warning = "nodes get %s as it is, since only a path that ends with %s is a template"
+		if err := printWarnings(cmd, fmt.Sprintf(warning, at, fleet.TemplateSuffix)); err != nil {
 			return err
 		}
 	}

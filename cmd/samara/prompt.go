@@ -57,10 +57,7 @@ func (p *prompt) ask(ctx context.Context, question, def string, accept func(stri
 		if err != nil {
 			return err
 		}
-		if answer == "" {
-			answer = def
-		}
-		if err = accept(answer); err == nil {
+		if err = accept(cmp.Or(answer, def)); err == nil {
 			return nil
 		}
 		if _, err := fmt.Fprintf(p.out, "  %v\n", err); err != nil {

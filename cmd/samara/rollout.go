@@ -114,7 +114,7 @@ model, read the result back, and by default pause at the first failure.`,
 	f.BoolVar(&reboot, "reboot", false, "reboot nodes without a new image")
 	f.StringVar(&q.Revision, "revision", "", "move nodes to this `revision` of the configuration, or to the latest")
 	f.StringVar((*string)(&q.Method), "method", "", "`method`: refresh, soft-reboot, kexec, reboot or power; default: the fastest that applies the change")
-	completeFlag(cmd, "method", cobra.FixedCompletions(mapSlice(fleet.Methods(), func(m fleet.Method) string { return string(m) }), cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "method", fixedWords(fleet.Methods()...))
 	f.BoolVar(&q.BIOS, "bios", false, "write the BIOS settings of the nodes' baselines")
 	f.StringVar(&q.Firmware, "firmware", "", "run this `command` on nodes whose firmware differs from their baselines")
 	f.StringArrayVar(&q.Only, "only", nil,

@@ -94,8 +94,8 @@ over HTTPS on port 7604, to browsers that "samara dashboard" has logged in.`,
 	addDashboardFlags(cmd, &dashboard, &c.Dashboard)
 	f.StringVar(&logLevel, "log-level", "info", "minimum log `level`: debug, info, warn, error")
 	f.StringVar(&logFormat, "log-format", "text", "log `format`: text or json")
-	completeFlag(cmd, "log-level", cobra.FixedCompletions([]string{"debug", "info", "warn", "error"}, cobra.ShellCompDirectiveNoFileComp))
-	completeFlag(cmd, "log-format", cobra.FixedCompletions([]string{"text", "json"}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "log-level", fixedWords("debug", "info", "warn", "error"))
+	completeFlag(cmd, "log-format", fixedWords("text", "json"))
 	return cmd
 }
 

@@ -15,14 +15,21 @@ import (
 // cmd holds the texts of the command.
 
 func (a *app) newAdd(kind string, cmd *cobra.Command) *cobra.Command {
-	var flags fieldFlags
-	var o api.ChangeOptions
 	cmd.Use = "add " + placeholder(kind)
 	cmd.Aliases = []string{"create", "new"}
 	cmd.Args = cobra.MinimumNArgs(1)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	return a.creationCommand(kind, cmd, func(args []string) api.Patch {
+		return api.Patch{Kind: kind, Select: joinArgs(args), Create: true}
+	})
+}
+
+// creationCommand completes a command that adds the objects of the patch for its arguments. Its flags set their fields.
+func (a *app) creationCommand(kind string, cmd *cobra.Command, patch func(args []string) api.Patch) *cobra.Command {
+	var flags fieldFlags
+	var o api.ChangeOptions
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		p := api.Patch{Kind: kind, Select: joinArgs(args), Create: true}
+		p := patch(args)
 		fields, err := flags.changes(&p)
 		if err != nil {
 			return err
@@ -94,23 +101,13 @@ func (a *app) newUnset(kind string, cmd *cobra.Command) *cobra.Command {
 }
 
 func (a *app) newCopy(kind string, cmd *cobra.Command) *cobra.Command {
-	var flags fieldFlags
-	var o api.ChangeOptions
 	cmd.Use = "copy " + strings.ToUpper(kind) + " " + placeholder(kind)
 	cmd.Aliases = []string{"cp"}
 	cmd.Args = cobra.MinimumNArgs(2)
 	cmd.ValidArgsFunction = a.completeKind(kind)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		p := api.Patch{Kind: kind, From: args[0], Select: joinArgs(args[1:])}
-		fields, err := flags.changes(&p)
-		if err != nil {
-			return err
-		}
-		return a.patch(cmd, p, fields, o)
-	}
-	flags.add(a, cmd, kind)
-	changeFlags(cmd, &o)
-	return cmd
+	return a.creationCommand(kind, cmd, func(args []string) api.Patch {
+		return api.Patch{Kind: kind, From: args[0], Select: joinArgs(args[1:])}
+	})
 }
 
 func (a *app) newRename(kind string, cmd *cobra.Command) *cobra.Command {

@@ -85,7 +85,7 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 	var keys api.HostFiles
 	if err := s.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 		if nodes, err = nodesToActOn(ctx, cmd, c, api.NodeQuery{Select: joinArgs(selected)}); err == nil {
-			keys, err = c.HostFilesOf(ctx, mapSlice(nodes, func(n api.NodeView) string { return n.Name }))
+			keys, err = c.HostFilesOf(ctx, namesOfNodes(nodes))
 		}
 		return err
 	}); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/api/access"
 )
 
 func newSSO(a *app) *cobra.Command {
@@ -62,9 +63,7 @@ value of --client-id.`,
 		},
 	}
 	f := cmd.Flags()
-	for _, s := range secrets {
-		f.String(s.name, "", s.usage)
-	}
+	addSecretFlags(cmd, secrets)
 	f.StringVar(&q.ClientID, "client-id", "", "`id` of Samara's client at the provider")
 	f.StringVar(&q.DeviceClientID, "device-client-id", "",
 		"`id` of a public client for the device flow (default: the same client, with its secret)")
@@ -73,8 +72,7 @@ value of --client-id.`,
 	f.StringVar(&q.NameClaim, "name-claim", "", "`claim` with the name for the history (default: email, if verified)")
 	f.StringVar(&q.GroupsClaim, "groups-claim", "", "`claim` with the groups; dots lead into objects (default: groups)")
 	f.StringVar(&life, "life", "", "`duration` of a login, up to 7d (default: 12h)")
-	refuseEmpty(cmd, "client-secret-file", "ca-file", "client-id", "device-client-id", "scopes", "name-claim",
-		"groups-claim", "life")
+	refuseEmpty(cmd, "client-id", "device-client-id", "scopes", "name-claim", "groups-claim", "life")
 	changeFlags(cmd, &o)
 	return cmd
 }
@@ -138,7 +136,7 @@ before their group was first mapped get its role at their next login.`,
 	f.StringVar((*string)(&q.Role), "role", "", "`role` of the group: planner, viewer, technician, operator or admin")
 	f.StringVar(&q.Nodes, "nodes", "", nodesUsage)
 	refuseEmpty(cmd, "nodes")
-	completeRoles(cmd)
+	completeFlag(cmd, "role", fixedWords(access.Roles()...))
 	changeFlags(cmd, &o)
 	return cmd
 }

@@ -44,7 +44,7 @@ func readActivity(ctx context.Context, c *api.Client) (api.Activity, error) {
 		return o, err
 	}
 	rollouts, err := api.ListRollouts.Get(ctx, c)
-	o.Rollouts = slices.DeleteFunc(rollouts, func(v api.RolloutView) bool { return v.State.Ended() })
+	o.Rollouts = unfinishedRollouts(rollouts)
 	return o, err
 }
 

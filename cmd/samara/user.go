@@ -57,9 +57,7 @@ all certificates of a user.`,
 			if err := fleet.CheckUserName(args[0]); err != nil {
 				return err
 			}
-			if dir == "" {
-				dir = args[0]
-			}
+			dir = cmp.Or(dir, args[0])
 			request := api.UserRequest{Name: args[0], Role: fleet.UserRole(role), Life: int64(days) * int64(day/time.Second)}
 			request.Nodes = nodes
 			if err := a.addUser(cmd, request, dir, message); err != nil {
@@ -75,14 +73,8 @@ all certificates of a user.`,
 	f.IntVar(&days, "days", int(api.DefaultUserLife/day), "`number` of days until the certificate expires")
 	f.StringVar(&dir, "dir", "", "new `directory` for the certificate and key (default USER)")
 	messageFlag(cmd, &message)
-	completeRoles(cmd)
+	completeFlag(cmd, "role", fixedWords(access.Roles()...))
 	return cmd
-}
-
-// completeRoles completes the flag --role with all roles of users.
-func completeRoles(cmd *cobra.Command) {
-	roles := mapSlice(access.Roles(), func(role fleet.UserRole) string { return string(role) })
-	completeFlag(cmd, "role", cobra.FixedCompletions(roles, cobra.ShellCompDirectiveNoFileComp))
 }
 
 // addUser creates a directory for --identity. It leaves none after an error.

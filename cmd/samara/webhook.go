@@ -61,17 +61,20 @@ One of the files may be -, which is standard input.`,
 		},
 	}
 	f := cmd.Flags()
-	for _, s := range secrets {
-		f.String(s.name, "", s.usage)
-		refuseEmpty(cmd, s.name)
-	}
+	addSecretFlags(cmd, secrets)
 	f.StringVar(&q.Severity, "severity", fleet.SeverityWarning, "least `severity` to send: warning or critical")
 	f.BoolVar(&q.Replace, "replace", false, "replace all settings of an existing webhook, and keep its messages")
 	refuseEmpty(cmd, "severity")
-	completeFlag(cmd, "severity", cobra.FixedCompletions([]string{fleet.SeverityWarning, fleet.SeverityCritical},
-		cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "severity", fixedWords(fleet.SeverityWarning, fleet.SeverityCritical))
 	changeFlags(cmd, &o)
 	return cmd
+}
+
+func addSecretFlags(cmd *cobra.Command, flags []secretFlag) {
+	for _, f := range flags {
+		cmd.Flags().String(f.name, "", f.usage)
+		refuseEmpty(cmd, f.name)
+	}
 }
 
 // readSecretFlags reads the files of the flags that are given, without the white space around their contents.
