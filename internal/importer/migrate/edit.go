@@ -171,8 +171,7 @@ func (e *Editor) Note(o Outcome, at Position, of fleet.Ref, field, text string) 
 
 // Reject notes why a field is not taken over.
 func (e *Editor) Reject(at Position, of fleet.Ref, path string, err error) {
-	var r *fleet.Refusal
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*fleet.Refusal](err); ok {
 		err = r.Err
 	}
 	e.Note(NotTaken, at, of, path, err.Error())

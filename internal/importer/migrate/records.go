@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -55,4 +56,12 @@ func (e *Editor) settings() (fleet.ClusterSettings, bool) {
 	isReplaced := func(r string) bool { return !slices.Contains(e.records, r) && hasRecordLike(added, r) }
 	settings.DNS.Records = append(slices.DeleteFunc(slices.Clone(present), isReplaced), added...)
 	return settings, true
+}
+
+// RecordType returns the type of the DNS record for an address.
+func RecordType(a netip.Addr) string {
+	if a.Is4() {
+		return "A"
+	}
+	return "AAAA"
 }

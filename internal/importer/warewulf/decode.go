@@ -38,12 +38,6 @@ type dropper interface {
 	dropped() map[string]string
 }
 
-// A droppedKey is a key of a file that a dropper names.
-type droppedKey struct {
-	line int
-	path string
-}
-
 // A decoder reads a YAML file into the structs of this package. What it cannot read becomes a finding.
 type decoder struct {
 	file string
@@ -51,8 +45,8 @@ type decoder struct {
 	of           fleet.Ref // the node or profile that is being read, with its name in the file
 	older, newer bool      // whether the file has spellings of former releases, or present ones where these differ
 
-	dropped  map[string][]droppedKey // outside nodes and profiles, by reason
-	document *yaml.Node              // nil if the file is empty
+	dropped  map[string][]fileKey // outside nodes and profiles, by reason
+	document *yaml.Node           // nil if the file is empty
 }
 
 // readFile decodes d.file. The error names the file.
@@ -76,7 +70,7 @@ func (d *decoder) decode(data []byte, to any) error {
 	case len(docs) == 0:
 		return nil
 	}
-	d.document, d.dropped = docs[0], map[string][]droppedKey{}
+	d.document, d.dropped = docs[0], map[string][]fileKey{}
 	d.read(docs[0], reflect.ValueOf(to).Elem(), "")
 	for _, doc := range docs[1:] {
 		if doc.Tag != "!!null" {
@@ -84,7 +78,7 @@ func (d *decoder) decode(data []byte, to any) error {
 		}
 	}
 	for reason, keys := range d.dropped {
-		slices.SortFunc(keys, func(a, b droppedKey) int { return cmp.Or(a.line-b.line, cmp.Compare(a.path, b.path)) })
+		slices.SortFunc(keys, func(a, b fileKey) int { return cmp.Or(a.line-b.line, cmp.Compare(a.path, b.path)) })
 		paths := make([]string, len(keys))
 		for i, key := range keys {
 			paths[i] = key.path
@@ -238,7 +232,7 @@ func (d *decoder) drop(entries map[string]entry, to reflect.Value, path string) 
 		case d.of != fleet.Ref{}: // the report folds these over nodes
 			d.note(e.line, join(path, key), reason)
 		default:
-			d.dropped[reason] = append(d.dropped[reason], droppedKey{e.line, join(path, key)})
+			d.dropped[reason] = append(d.dropped[reason], fileKey{join(path, key), e.line})
 		}
 	}
 	return slices.Sorted(maps.Keys(reasons))

@@ -97,14 +97,6 @@ func (s *Site) addresses() []netip.Addr {
 	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// recordType returns the type of the DNS record for an address.
-func recordType(a netip.Addr) string {
-	if a.Is4() {
-		return "A"
-	}
-	return "AAAA"
-}
-
 // addServerNames adds DNS records for the names by which nodes reach the server, which is often their NFS server.
 func (e *editor) addServerNames() {
 	const field = "dns.records"
@@ -121,10 +113,10 @@ func (e *editor) addServerNames() {
 	if len(e.hostNames()) == 0 {
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, field, fmt.Sprintf("the server's host name is not in these files; "+
 			"if nodes use it, add the record 'NAME %s %s': samara cluster set --dns-record RECORD",
-			recordType(e.Server), e.Server))
+			migrate.RecordType(e.Server), e.Server))
 	}
 	for _, address := range e.addresses() {
-		kind := recordType(address)
+		kind := migrate.RecordType(address)
 		var added []string
 		for _, name := range names {
 			record := fmt.Sprintf("%s %s %s", name, kind, address)

@@ -24,7 +24,7 @@ type serverNetwork struct {
 	noDHCP fileKey
 }
 
-// A fileKey is the path of a key in warewulf.conf, and its line.
+// A fileKey is the path of a key in a file, and its line.
 type fileKey struct {
 	path string
 	line int

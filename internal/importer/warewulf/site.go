@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"maps"
 	"net/netip"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -105,9 +104,8 @@ func Read(dir, release string) (*Site, error) {
 // findConf returns the directory of nodes.conf in or below a directory.
 func (d rootDir) findConf(dir string) (string, error) {
 	candidates := []string{dir, dir + "/warewulf", dir + "/etc/warewulf", dir + "/usr/local/etc/warewulf"}
-	prefixes, _ := os.ReadDir(d.path(dir + "/opt")) // there may be none
-	for _, p := range prefixes {
-		candidates = append(candidates, dir+"/opt/"+p.Name()+"/etc/warewulf")
+	for _, prefix := range d.list(dir + "/opt") {
+		candidates = append(candidates, dir+"/opt/"+prefix+"/etc/warewulf")
 	}
 	found := slices.DeleteFunc(candidates, func(conf string) bool { return !d.has(conf + "/nodes.conf") })
 	switch len(found) {

@@ -240,9 +240,5 @@ func (e *editor) addRecord(h host) bool {
 	}) {
 		return false // of an earlier import, of other nodes
 	}
-	kind := "A"
-	if h.address.Is6() {
-		kind = "AAAA"
-	}
-	return e.AddRecord(h.at, fmt.Sprintf("%s %s %s", h.name, kind, h.address))
+	return e.AddRecord(h.at, fmt.Sprintf("%s %s %s", h.name, migrate.RecordType(h.address), h.address))
 }

@@ -5,6 +5,7 @@
 package xcat
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -282,9 +283,7 @@ func (r *reader) expandNodes(x *rangeExpander) error {
 func (s *Site) groupsOf(node string) []string {
 	list := s.nodes[node].attrs["groups"].text
 	for _, o := range s.ranges[node] {
-		if list == "" {
-			list = o.attrs["groups"].text
-		}
+		list = cmp.Or(list, o.attrs["groups"].text)
 	}
 	return unique(splitList(list))
 }
