@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 const (
@@ -51,9 +53,7 @@ func New(c Config) *Client {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	if c.Stagger == 0 {
-		c.Stagger = 5 * time.Second
-	}
+	c.Stagger = cmp.Or(c.Stagger, 5*time.Second)
 	if c.Dial == nil {
 		c.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second, LocalAddr: c.From}).DialContext
 	}
@@ -139,12 +139,7 @@ func (c *Client) SetAddresses(addresses []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	kept := slices.DeleteFunc(slices.Clone(c.addresses), func(a string) bool { return !slices.Contains(addresses, a) })
-	for _, a := range addresses {
-		if !slices.Contains(kept, a) {
-			kept = append(kept, a)
-		}
-	}
-	c.addresses = kept
+	c.addresses = orderedset.Add(kept, addresses...)
 }
 
 // Rotate moves the controller that is asked first to the end of the order.

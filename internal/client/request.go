@@ -2,11 +2,13 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -64,9 +66,7 @@ func (r Request) repeatable() bool {
 // refused r (see fleet.Error), fleet.ErrNoAnswer if none was reached, and fleet.ErrUncertain if r may have been carried out
 // all the same.
 func (c *Client) Call(ctx context.Context, r Request, answer any) error {
-	if r.MaxAnswer == 0 {
-		r.MaxAnswer = maxAnswer
-	}
+	r.MaxAnswer = cmp.Or(r.MaxAnswer, maxAnswer)
 	resp, err := c.send(ctx, r)
 	if err != nil {
 		return err
@@ -350,9 +350,7 @@ func (c *Client) newRequest(ctx context.Context, address string, r Request) (*ht
 	if _, patient := patience.Limit(ctx); patient || r.ID != "" {
 		req.Header.Set(ProgressHeader, "1")
 	}
-	for key, values := range r.Header {
-		req.Header[key] = values
-	}
+	maps.Copy(req.Header, r.Header)
 	return req, nil
 }
 
@@ -450,4 +448,22 @@ func (b *body) Close() error {
 	err := b.ReadCloser.Close()
 	b.cancel(nil)
 	return err
+}
+
+// WarningHeader in an answer holds a warning for people about the request. An answer may have several.
+const WarningHeader = "Samara-Warning"
+
+type warningsKey struct{}
+
+// WithWarnings returns a context for whose requests show gets each warning, from any goroutine.
+func WithWarnings(ctx context.Context, show func(warning string)) context.Context {
+	return context.WithValue(ctx, warningsKey{}, show)
+}
+
+func reportWarnings(ctx context.Context, h http.Header) {
+	if show, ok := ctx.Value(warningsKey{}).(func(string)); ok {
+		for _, warning := range h.Values(WarningHeader) {
+			show(warning)
+		}
+	}
 }
