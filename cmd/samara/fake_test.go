@@ -411,6 +411,7 @@ func (m *fakeController) server() *api.Server {
 		Inventory:   readings,
 		Notifier:    notifier,
 		Controllers: m.Facts,
+		Addresses:   func() map[string]fleet.Addresses { return nil },
 		BannedPeers: m.BannedPeers,
 		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
 			return diskcheck.Contents{
