@@ -5,9 +5,11 @@ package rootfs
 
 import (
 	"archive/tar"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"iter"
 	"maps"
 	"path"
@@ -96,40 +98,23 @@ func (t *Tree) Resolve(name string) (string, *File) { return t.resolve(name, fal
 
 // resolve is Resolve, and with create it creates the directories that are missing.
 func (t *Tree) resolve(name string, create bool) (string, *File) {
-	rest := strings.Split(name, "/")
-	at, links := "", 0
-	for len(rest) > 0 {
-		part := rest[0]
-		rest = rest[1:]
-		switch part {
-		case "", ".":
-			continue
-		case "..":
-			at = strings.TrimPrefix(path.Dir("/"+at), "/")
-			continue
+	resolved, err := rootpath.Follow(name, func(at string) (string, error) {
+		parent, base := path.Split(at)
+		dir := t.Lookup(parent)
+		switch f := dir.entries[base]; {
+		case f == nil && create && dir.Type == tar.TypeDir:
+			dir.set(base, &File{Type: tar.TypeDir, Mode: 0o755})
+		case f == nil:
+			return "", fs.ErrNotExist
+		case f.Type == tar.TypeSymlink:
+			return cmp.Or(f.Link, "."), nil // a tar may have a symlink without a target
 		}
-		next := path.Join(at, part)
-		f := t.Lookup(next)
-		if dir := t.Lookup(at); f == nil && create && dir.Type == tar.TypeDir {
-			f = &File{Type: tar.TypeDir, Mode: 0o755}
-			dir.set(part, f)
-		}
-		if f == nil {
-			return "", nil
-		}
-		if f.Type != tar.TypeSymlink {
-			at = next
-			continue
-		}
-		if links++; links > rootpath.MaxLinks {
-			return "", nil
-		}
-		if strings.HasPrefix(f.Link, "/") {
-			at = ""
-		}
-		rest = append(strings.Split(f.Link, "/"), rest...)
+		return "", nil
+	})
+	if err != nil {
+		return "", nil
 	}
-	return at, t.Lookup(at)
+	return resolved[1:], t.Lookup(resolved)
 }
 
 // List returns the names in a directory in order.
