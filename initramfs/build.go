@@ -108,11 +108,7 @@ type Summary struct {
 // only, not on times, the order of directories or this machine.
 func Build(w io.Writer, o Options) (Summary, error) {
 	sum, err := build(o, func(archives []archive, compression string) error {
-		parts, err := compressAll(archives, compression)
-		if err != nil {
-			return err
-		}
-		return writeParts(w, parts)
+		return writeParts(w, archives, compression)
 	})
 	if err != nil {
 		return Summary{}, fmt.Errorf("build initramfs for %s: %w", o.Release, err)

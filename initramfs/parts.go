@@ -52,8 +52,12 @@ func (p *part) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// writeParts writes the list of parts, and the parts.
-func writeParts(w io.Writer, parts []*part) error {
+// writeParts compresses each archive into a part. It writes the list of parts, and then the parts.
+func writeParts(w io.Writer, archives []archive, compression string) error {
+	parts, err := compressAll(archives, compression)
+	if err != nil {
+		return err
+	}
 	var list, first bytes.Buffer
 	for _, p := range parts {
 		fmt.Fprintln(&list, strings.Join(append([]string{strconv.Itoa(len(p.data))}, p.cards...), " "))
@@ -62,7 +66,7 @@ func writeParts(w io.Writer, parts []*part) error {
 	if err := errors.Join(b.writeFile(partsFile, list.Bytes(), 0o644), cpio.WriteTrailer(b.out)); err != nil {
 		return err
 	}
-	_, err := first.WriteTo(w)
+	_, err = first.WriteTo(w)
 	for _, p := range parts {
 		if err == nil {
 			_, err = w.Write(p.data)

@@ -23,11 +23,7 @@ func (p Programs) Digest() fleet.Digest { return sha256.Sum256(p.Agent) }
 // Pack writes the two parts of an initramfs that hold the programs. Compressing them takes seconds and is the same for
 // every image, so it is done once, when samara is built.
 func (p Programs) Pack(w io.Writer) error {
-	parts, err := compressAll(p.archives(), "zstd")
-	if err != nil {
-		return err
-	}
-	return writeParts(w, parts)
+	return writeParts(w, p.archives(), "zstd")
 }
 
 // Unpack returns the programs that Pack wrote. Build copies their compressed parts from packed, which must not change.

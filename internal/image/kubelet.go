@@ -25,7 +25,7 @@ func kubernetesSecrets() []string {
 func (c packedImage) hasFile(dirs []string, names ...string) bool {
 	for _, dir := range dirs {
 		for _, name := range names {
-			if _, f := c.tree.Resolve(path.Join(dir, name)); f != nil {
+			if c.tree.Has(path.Join(dir, name)) {
 				return true
 			}
 		}

@@ -20,7 +20,7 @@ const maxPolicyFile = 16 << 20
 // policyReader reads the files of a tree for package selinux.
 func policyReader(tree *rootfs.Tree) selinux.ReadFile {
 	return func(name string) ([]byte, error) {
-		if _, f := tree.Resolve(name); f == nil {
+		if !tree.Has(name) {
 			return nil, fs.ErrNotExist
 		}
 		return tree.Read(name[1:], maxPolicyFile)
@@ -123,11 +123,7 @@ func (l labeler) label(name string, f *rootfs.File) {
 
 // policyWarnings says why nodes cannot start a policy.
 func policyWarnings(tree *rootfs.Tree, c selinux.Config, policy []byte) (warnings []string) {
-	exists := func(name string) bool {
-		_, f := tree.Resolve(name)
-		return f != nil
-	}
-	if !slices.ContainsFunc(selinux.Loaders(), exists) {
+	if !slices.ContainsFunc(selinux.Loaders(), tree.Has) {
 		effect := "nodes cannot label the files of overlays"
 		if c.Mode == selinux.Enforcing { // systemd loads the policy without that program
 			effect += ", and may not boot when systemd enforces the policy"
@@ -137,7 +133,8 @@ func policyWarnings(tree *rootfs.Tree, c selinux.Config, policy []byte) (warning
 	}
 	// Fedora's policy got this type when it began to confine kernel_t. Only a node can ask a kernel whether it does.
 	module := path.Join("selinux", c.Type, "active/modules/400/permissive_kernel_t")
-	if bytes.Contains(policy, []byte("kernel_generic_helper_t")) && !exists("var/lib/"+module) && !exists("etc/"+module) {
+	if bytes.Contains(policy, []byte("kernel_generic_helper_t")) &&
+		!tree.Has("var/lib/"+module) && !tree.Has("etc/"+module) {
 		warnings = append(warnings, "the SELinux policy seems to confine kernel_t, in which the agent runs, and then "+
 			"nodes do not boot enforcing: add the module of docs/selinux.md to the image")
 	}

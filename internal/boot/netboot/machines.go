@@ -276,14 +276,18 @@ func (t *machineTable) archOf(mac fleet.MAC) string {
 // Any user can fetch a boot script, and only root can send DHCP requests. Where a router allows it, iPXE may also use
 // an IPv6 address that is made of its MAC address.
 func (t *machineTable) bootsAt(mac fleet.MAC, a netip.Addr) bool {
+	last := t.lastRequest(mac, a)
+	return last.boots && (last.address == a || dhcp.MACOf(a) == mac)
+}
+
+// lastRequest returns a machine's last request for an address in the family of a, or the zero value.
+func (t *machineTable) lastRequest(mac fleet.MAC, a netip.Addr) addressRequest {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	m := t.byMAC[mac]
-	if m == nil || !a.IsValid() {
-		return false
+	if m := t.byMAC[mac]; m != nil && a.IsValid() {
+		return *m.requested(a.Is6())
 	}
-	last := m.requested(a.Is6())
-	return last.boots && (last.address == a || dhcp.MACOf(a) == mac)
+	return addressRequest{}
 }
 
 // firmwareWith returns the machine whose firmware has just asked a DHCPv6 server for an address with a DUID, or zero.
@@ -303,13 +307,7 @@ func (t *machineTable) firmwareWith(duid string, at netip.Addr) fleet.MAC {
 
 // requestedAddress reports whether a machine asked for an address within leaseAge, and for no other one since.
 func (t *machineTable) requestedAddress(mac fleet.MAC, a netip.Addr) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	m := t.byMAC[mac]
-	if m == nil || !a.IsValid() {
-		return false
-	}
-	last := m.requested(a.Is6())
+	last := t.lastRequest(mac, a)
 	return last.address == a && t.now().Sub(last.at) < leaseAge
 }
 

@@ -44,12 +44,19 @@ func (s *Store) ReadSmall(b fleet.Blob) ([]byte, error) {
 		return nil, fmt.Errorf("%w blob %s: %d bytes, at most %d",
 			fleet.ErrInvalid, b.Digest.Short(), b.Size, maxSmallBlob)
 	}
-	r, err := s.Open(b.Digest)
+	return s.ReadAll(b.Digest)
+}
+
+// ReadAll returns the content of a blob, whatever its size.
+func (s *Store) ReadAll(d fleet.Digest) ([]byte, error) {
+	r, err := s.Open(d)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	return io.ReadAll(io.NewSectionReader(r, 0, r.Size()))
+	data := make([]byte, r.Size())
+	n, err := r.ReadAt(data, 0)
+	return data[:n], err
 }
 
 func (r *Reader) Blob() fleet.Blob { return r.sums.blob }
@@ -105,7 +112,7 @@ func (r *Reader) chunk(index int64) ([]byte, error) {
 		}
 		// io.EOF: the file has become shorter
 		if err != nil || fleet.Digest(sha256.Sum256(data)) != r.sums.chunks[index] {
-			return nil, r.store.reportCorrupt(&CorruptError{Path: r.store.path(r.sums.blob.Digest), Digest: r.sums.blob.Digest, Offset: start})
+			return nil, r.ReportCorrupt(start)
 		}
 		return data, nil
 	})

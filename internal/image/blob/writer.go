@@ -80,20 +80,18 @@ func (w *Writer) commit(want *fleet.Blob) (fleet.Blob, error) {
 	if w.file == nil {
 		return fleet.Blob{}, errClosed
 	}
+	defer w.Abort()
 	if w.err != nil {
-		w.Abort()
 		return fleet.Blob{}, w.err
 	}
 	of := w.hash.sums()
-	err := of.compare(want)
-	if err == nil {
-		_, err = w.store.commit(w.file, of)
-	}
-	if err != nil {
-		w.Abort()
+	if err := of.compare(want); err != nil {
 		return fleet.Blob{}, err
 	}
-	err = w.file.Close()
+	if _, err := w.store.commit(w.file, of); err != nil {
+		return fleet.Blob{}, err
+	}
+	err := w.file.Close()
 	w.file = nil
 	return of.blob, err
 }

@@ -166,8 +166,9 @@ func (t *Tree) CheckUdev(read func(name string) ([]byte, error)) error {
 
 // hasUdev reports whether systemd-udevd or another udevd is there.
 func (t *Tree) hasUdev() bool {
-	return slices.ContainsFunc([]string{"usr/lib/systemd/systemd-udevd", "lib/systemd/systemd-udevd", "usr/bin/udevadm", "bin/udevadm", "sbin/udevd"},
-		func(name string) bool { _, f := t.Resolve(name); return f != nil })
+	return slices.ContainsFunc([]string{
+		"usr/lib/systemd/systemd-udevd", "lib/systemd/systemd-udevd", "usr/bin/udevadm", "bin/udevadm", "sbin/udevd",
+	}, t.Has)
 }
 
 // checkRoot returns an error if the tree is not a root filesystem, or has one in a directory.

@@ -55,10 +55,7 @@ func unitDirs() []string {
 }
 
 func (t *Tree) hasUnitFile(name string) bool {
-	return slices.ContainsFunc(unitDirs(), func(dir string) bool {
-		_, f := t.Resolve(path.Join(dir, name))
-		return f != nil
-	})
+	return slices.ContainsFunc(unitDirs(), func(dir string) bool { return t.Has(path.Join(dir, name)) })
 }
 
 // maskedMachineUnits returns the masked ones of the units that images for containers mask: those of Enterprise Linux,

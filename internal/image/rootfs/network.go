@@ -37,15 +37,11 @@ func (t *Tree) CheckNetworkService(read func(name string) ([]byte, error)) error
 
 // startsNetworkService reports whether a target wants a network service, or a generator of systemd starts one.
 func (t *Tree) startsNetworkService() bool {
-	for _, name := range [...]string{
+	starters := []string{
 		"usr/lib/systemd/system-generators/netplan", "lib/systemd/system-generators/netplan", // for the overlay netplan
 		"etc/rc.d/rc3.d/S10network", // the network scripts of Enterprise Linux 8
-	} {
-		if _, f := t.Resolve(name); f != nil {
-			return true
-		}
 	}
-	return slices.ContainsFunc(networkServices(), t.isEnabled)
+	return slices.ContainsFunc(starters, t.Has) || slices.ContainsFunc(networkServices(), t.isEnabled)
 }
 
 // isEnabled reports whether a target wants a unit that can start.

@@ -86,7 +86,7 @@ func (t *Tree) mergeAccounts(database string) (added bool, err error) {
 // systemd-tmpfiles would do so only after the agent has written a node's files.
 func (t *Tree) createTarget(name string) (string, error) {
 	link := t.Lookup(name)
-	if _, f := t.Resolve(name); f != nil || link == nil {
+	if t.Has(name) || link == nil {
 		return "", nil
 	}
 	target := path.Join("/", path.Dir(name), link.Link)

@@ -7,10 +7,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"math"
 	"path"
-	"slices"
 	"strings"
 	"time"
 )
@@ -242,9 +240,9 @@ func (t *Tree) walk(visit func(name string, f *File) error) error {
 		if err := visit(name, f); err != nil {
 			return err
 		}
-		for _, base := range slices.Sorted(maps.Keys(f.entries)) {
+		for base, entry := range f.Entries() {
 			if child := path.Join(name, base); !Excluded(child) {
-				if err := below(child, f.entries[base]); err != nil {
+				if err := below(child, entry); err != nil {
 					return err
 				}
 			}

@@ -96,6 +96,12 @@ func (t *Tree) Lookup(name string) *File {
 // Resolve follows all symlinks in a path. It returns the name of the file that they lead to, and nil if there is none.
 func (t *Tree) Resolve(name string) (string, *File) { return t.resolve(name, false) }
 
+// Has reports whether a path leads to a file. It follows all symlinks.
+func (t *Tree) Has(name string) bool {
+	_, f := t.Resolve(name)
+	return f != nil
+}
+
 // resolve is Resolve, and with create it creates the directories that are missing.
 func (t *Tree) resolve(name string, create bool) (string, *File) {
 	resolved, err := rootpath.Follow(name, func(at string) (string, error) {

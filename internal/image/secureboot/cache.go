@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -161,7 +160,7 @@ func (c *Cache) read(image string, v fleet.ImageVersion) (chain Chain, err error
 		if err != nil {
 			return err
 		}
-		kernel, err := c.readBlob(v.Kernel.Digest)
+		kernel, err := c.Blobs.ReadAll(v.Kernel.Digest)
 		if err != nil {
 			return unreadable(err)
 		}
@@ -219,16 +218,6 @@ func (c *Cache) modulesEntry(v fleet.ImageVersion) *modulesEntry {
 		}
 	}()
 	return e
-}
-
-func (c *Cache) readBlob(d fleet.Digest) ([]byte, error) {
-	r, err := c.Blobs.Open(d)
-	if err != nil {
-		return nil, err
-	}
-	data := make([]byte, r.Size())
-	_, err = io.ReadFull(io.NewSectionReader(r, 0, r.Size()), data)
-	return data, errors.Join(err, r.Close())
 }
 
 // findLoaders returns the loaders of the first place that has them: dir/NAME, the image, dir.
