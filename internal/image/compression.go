@@ -31,13 +31,6 @@ func (o Options) compressions() []string {
 	return squashfs.Compressions()
 }
 
-func (o Options) check() error {
-	if o.Compression == "" {
-		return nil
-	}
-	return squashfs.CheckCompression(o.Compression)
-}
-
 // kernelOption returns the option with which a kernel reads a squashfs of a compression (fs/squashfs/Kconfig).
 func kernelOption(compression string) string {
 	return "CONFIG_SQUASHFS_" + map[string]string{Zstd: "ZSTD", XZ: "XZ", Gzip: "ZLIB"}[compression]

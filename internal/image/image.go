@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/gpu"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 // Options describe how to import.
@@ -67,7 +69,7 @@ func Import(ctx context.Context, store *blob.Store, tar io.Reader, o Options) (R
 }
 
 func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Options) (res Result, err error) {
-	if err := o.check(); err != nil {
+	if err := squashfs.CheckCompression(cmp.Or(o.Compression, Zstd)); err != nil {
 		return Result{}, err
 	}
 	squash, err := findTool(ctx)
@@ -228,9 +230,6 @@ type progressMeter struct {
 func newMeter(tell func(Progress), s Stage) *progressMeter {
 	return &progressMeter{callback: tell, progress: Progress{Stage: s}}
 }
-
-// count returns a reader that adds what is read from in.
-func (m *progressMeter) count(in io.Reader) io.Reader { return io.TeeReader(in, m) }
 
 // Write adds the length of p.
 func (m *progressMeter) Write(p []byte) (int, error) {

@@ -240,7 +240,7 @@ func (p *packer) add(e rootfs.Entry, meter *progressMeter) (err error) {
 	}
 	p.files++
 	if f := e.File; f != nil && f.Type == tar.TypeReg {
-		f.Content, err = p.layout.Add(meter.count(e.Body), f.Size)
+		f.Content, err = p.layout.Add(io.TeeReader(e.Body, meter), f.Size)
 	}
 	return err
 }

@@ -27,7 +27,10 @@ func findTool(ctx context.Context) (tool, error) {
 	}
 	t := tool{path}
 	var out bytes.Buffer
-	err = t.run(ctx, &out, "-version")
+	c, err := t.spawn(ctx, nil, &out, []string{"-version"})
+	if err == nil {
+		err = c.wait()
+	}
 	_, rest, found := strings.Cut(out.String(), " version ")
 	if !found {
 		return tool{}, fmt.Errorf("%s -version says no version: install squashfs-tools 4.3 or newer: %w", path, err)
@@ -71,15 +74,6 @@ func (t tool) start(ctx context.Context, args []string) (*process, error) {
 	}
 	c.stdin = w
 	return c, nil
-}
-
-// run runs the tool, with its standard output written to out.
-func (t tool) run(ctx context.Context, out io.Writer, args ...string) error {
-	c, err := t.spawn(ctx, nil, out, args)
-	if err != nil {
-		return err
-	}
-	return c.wait()
 }
 
 // spawn starts the tool in its own process group, which is killed when ctx or this process ends.

@@ -240,7 +240,7 @@ func (r *PieceReader) load(index int64) ([]byte, error) {
 	}
 	// io.EOF: the file has become shorter
 	if err != nil || r.list.Verify(piece, *r.buf) != nil {
-		return nil, r.store.reportCorrupt(r.store.corruptAt(d, start))
+		return nil, r.store.reportCorrupt(r.store.CorruptAt(d, start))
 	}
 	r.piece = piece
 	return *r.buf, nil

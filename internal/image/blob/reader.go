@@ -70,7 +70,7 @@ func (r *Reader) File() *os.File { return r.file }
 
 // ReportCorrupt reports that the chunk at off, read through File, is corrupt, and returns the *CorruptError.
 func (r *Reader) ReportCorrupt(off int64) error {
-	return r.store.reportCorrupt(r.store.corruptAt(r.sums.blob.Digest, off))
+	return r.store.reportCorrupt(r.store.CorruptAt(r.sums.blob.Digest, off))
 }
 
 // Close closes the file.

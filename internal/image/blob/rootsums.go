@@ -88,7 +88,7 @@ func (s *Store) AdoptVerified(path string, sums *RootSums) error {
 	if size != b.Size {
 		return fmt.Errorf("blob %s of %d bytes: %w: %d bytes", b.Digest.Short(), b.Size, ErrMismatch, size)
 	}
-	if _, err := s.commit(f, sums.chunks); err != nil {
+	if err := s.commit(f, sums.chunks); err != nil {
 		return err
 	}
 	s.keepPieceSums(b.Digest, sums.pieces)

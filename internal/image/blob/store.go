@@ -191,9 +191,7 @@ func (s *Store) verify(ctx context.Context, d fleet.Digest, before func(f *os.Fi
 func (s *Store) OnCorrupt(f func(*CorruptError)) { s.onCorrupt.Store(&f) }
 
 // CorruptAt returns a *CorruptError for the chunk of d at off.
-func (s *Store) CorruptAt(d fleet.Digest, off int64) error { return s.corruptAt(d, off) }
-
-func (s *Store) corruptAt(d fleet.Digest, off int64) *CorruptError {
+func (s *Store) CorruptAt(d fleet.Digest, off int64) *CorruptError {
 	return &CorruptError{Path: s.path(d), Digest: d, Offset: off - off%chunkSize}
 }
 

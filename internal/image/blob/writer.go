@@ -88,7 +88,7 @@ func (w *Writer) commit(want *fleet.Blob) (fleet.Blob, error) {
 	if err := of.compare(want); err != nil {
 		return fleet.Blob{}, err
 	}
-	if _, err := w.store.commit(w.file, of); err != nil {
+	if err := w.store.commit(w.file, of); err != nil {
 		return fleet.Blob{}, err
 	}
 	err := w.file.Close()
@@ -121,8 +121,7 @@ func (s *Store) AdoptAs(ctx context.Context, path string, want fleet.Blob) error
 	if err := of.compare(&want); err != nil {
 		return err
 	}
-	_, err = s.commit(f, of)
-	return err
+	return s.commit(f, of)
 }
 
 // AdoptRoot is AdoptAs for the new root of an image, which also gets its piece sums. It reads the file once, and
@@ -145,7 +144,7 @@ func (s *Store) AdoptRoot(ctx context.Context, path string, pieceLength int64, a
 		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
 	}
 	b := fleet.Blob{Digest: fleet.Digest(whole.Sum(nil)), Size: size}
-	if _, err := s.commit(f, checksums{b, chunks.Sums}); err != nil {
+	if err := s.commit(f, checksums{b, chunks.Sums}); err != nil {
 		return fleet.Blob{}, err
 	}
 	var lists []piecesum.List
@@ -177,9 +176,9 @@ func (s *Store) openTemp(path string) (*os.File, int64, error) {
 }
 
 // commit renames f, whose checksums are of, to its name in the store.
-func (s *Store) commit(f *os.File, of checksums) (fleet.Blob, error) {
-	fail := func(err error) (fleet.Blob, error) {
-		return fleet.Blob{}, fmt.Errorf("commit blob: %w", s.AddSpaceHint(err))
+func (s *Store) commit(f *os.File, of checksums) error {
+	fail := func(err error) error {
+		return fmt.Errorf("commit blob: %w", s.AddSpaceHint(err))
 	}
 	if err := f.Chmod(0o444); err != nil {
 		return fail(err)
@@ -202,7 +201,7 @@ func (s *Store) commit(f *os.File, of checksums) (fleet.Blob, error) {
 		_ = os.Remove(name)
 		return fail(err)
 	}
-	return of.blob, s.sync()
+	return s.sync()
 }
 
 // A Temp is a directory for files that other programs write, on the store's file system. If the process dies before

@@ -52,7 +52,12 @@ func ReadLayer(ctx context.Context, in io.Reader, dir string) (*Layer, error) {
 }
 
 // Close gives back the disk space of a layer that is part of no tree.
-func (l *Layer) Close() error { return l.spool.Close() }
+func (l *Layer) Close() error {
+	if l.spool.file == nil {
+		return nil
+	}
+	return l.spool.file.Close()
+}
 
 // Marks of removed files in the layers of container images (OCI image specification, "Whiteouts").
 const (
@@ -158,11 +163,4 @@ func (s *spool) ReadAt(p []byte, off int64) (int, error) {
 		return len(p), nil
 	}
 	return n, err
-}
-
-func (s *spool) Close() error {
-	if s.file == nil {
-		return nil
-	}
-	return s.file.Close()
 }
