@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // essential returns the modules that the agent itself uses. No blacklist keeps them out.
@@ -93,9 +94,7 @@ func (s *selection) warnOfMissing() {
 }
 
 func (s *selection) warn(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(s.warnings, text) {
-		s.warnings = append(s.warnings, text)
-	}
+	s.warnings = orderedset.Add(s.warnings, fmt.Sprintf(format, args...))
 }
 
 // find returns a module, or nil if it is built in, unknown or unusable. It warns of the last.

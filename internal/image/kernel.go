@@ -154,9 +154,7 @@ func (c packedImage) kernel(ctx context.Context, f rootfs.KernelFile) (kernel, e
 			k.bytes, release = image, releaseOfImage(image)
 		}
 	}
-	if release != "" {
-		k.release = release
-	}
+	k.release = cmp.Or(release, k.release)
 	ok := false
 	if k.modules, ok = c.tree.Modules(k.release); ok {
 		return k, nil

@@ -168,9 +168,7 @@ var ErrMalformed = errors.New("malformed DHCP request")
 // A missing End option (RFC 2132, 3.2) is accepted: some relay agents and old ROMs send none. Options that the client put
 // into the fields file and sname (option 52; RFC 2132, 9.3) are among the others.
 func Parse(b []byte) (*dhcpv4.DHCPv4, error) {
-	withEnd := make([]byte, len(b)+1)
-	copy(withEnd, b)
-	withEnd[len(b)] = byte(dhcpv4.OptionEnd.Code())
+	withEnd := slices.Concat(b, []byte{dhcpv4.OptionEnd.Code()})
 	req, err := dhcpv4.FromBytes(withEnd)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)

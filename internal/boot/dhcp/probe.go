@@ -1,6 +1,7 @@
 package dhcp
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -47,11 +48,8 @@ func ParseOffer(probe *dhcpv4.DHCPv4, datagram []byte) (Offer, bool) {
 	if err != nil || m.TransactionID != probe.TransactionID || m.MessageType() != dhcpv4.MessageTypeOffer {
 		return Offer{}, false
 	}
-	o := Offer{Server: addrOf(m.ServerIdentifier()), Address: addrOf(m.YourIPAddr), BootFile: m.BootFileNameOption()}
-	if o.BootFile == "" {
-		o.BootFile = m.BootFileName
-	}
-	o.BootFile = printable(o.BootFile)
+	o := Offer{Server: addrOf(m.ServerIdentifier()), Address: addrOf(m.YourIPAddr)}
+	o.BootFile = printable(cmp.Or(m.BootFileNameOption(), m.BootFileName))
 	o.Boots = o.BootFile != "" || strings.HasPrefix(m.ClassIdentifier(), classPXE)
 	return o, true
 }

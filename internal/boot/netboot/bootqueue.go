@@ -3,6 +3,7 @@ package netboot
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -158,11 +159,7 @@ func (q *bootQueue) expire() {
 		return
 	}
 	q.expired = time.Now()
-	for mac, progress := range q.slots {
-		if time.Since(progress) > slotTimeout {
-			delete(q.slots, mac)
-		}
-	}
+	maps.DeleteFunc(q.slots, func(_ fleet.MAC, progress time.Time) bool { return time.Since(progress) > slotTimeout })
 	q.waiting = slices.DeleteFunc(q.waiting, func(t *ticket) bool {
 		gone := time.Since(t.asked) > ticketTimeout
 		if gone {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
@@ -26,13 +27,11 @@ func Build(ctx context.Context, r io.ReaderAt, blob fleet.Blob) (*Index, error) 
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if int64(len(stored)) < b.Length {
-			stored = make([]byte, b.Length)
-		}
-		if _, err := r.ReadAt(stored[:b.Length], b.Offset); err != nil {
+		stored = slices.Grow(stored[:0], int(b.Length))[:b.Length]
+		if _, err := r.ReadAt(stored, b.Offset); err != nil {
 			return nil, fmt.Errorf("index blob %s: %w", blob.Digest.Short(), err)
 		}
-		x.Blocks[i] = Block{b, SumOf(stored[:b.Length])}
+		x.Blocks[i] = Block{b, SumOf(stored)}
 	}
 	return x, nil
 }

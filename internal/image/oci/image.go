@@ -35,11 +35,7 @@ type Options struct {
 func (o Options) platform() v1.Platform {
 	p := v1.Platform{OS: "linux", Architecture: runtime.GOARCH}
 	if o.Platform != "" {
-		parts := strings.SplitN(strings.TrimPrefix(o.Platform, "linux/"), "/", 2)
-		p.Architecture = parts[0]
-		if len(parts) > 1 {
-			p.Variant = parts[1]
-		}
+		p.Architecture, p.Variant, _ = strings.Cut(strings.TrimPrefix(o.Platform, "linux/"), "/")
 	}
 	return p
 }

@@ -167,8 +167,7 @@ func readXattr(read func([]byte) (int, error)) ([]byte, error) {
 
 // readError adds the path and a hint to an error.
 func readError(full string, err error) error {
-	var named *fs.PathError
-	if !errors.As(err, &named) {
+	if _, named := errors.AsType[*fs.PathError](err); !named {
 		err = &fs.PathError{Op: "read", Path: full, Err: err}
 	}
 	if errors.Is(err, fs.ErrPermission) {

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"math"
 	"path"
+	"slices"
 	"strings"
 	"time"
 )
@@ -192,12 +193,8 @@ func cleanName(s string) (string, error) {
 
 // Excluded reports whether an image omits a file: the contents of mount points of a node, and a controller's data.
 func Excluded(name string) bool {
-	for _, dir := range [...]string{"dev/", "proc/", "run/", "sys/", "tmp/", "var/lib/samara/"} {
-		if strings.HasPrefix(name, dir) {
-			return true
-		}
-	}
-	return false
+	dirs := []string{"dev/", "proc/", "run/", "sys/", "tmp/", "var/lib/samara/"}
+	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(name, dir) })
 }
 
 // Header returns a tar header for a file under a name.
