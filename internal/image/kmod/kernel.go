@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -187,4 +188,15 @@ func (k *Kernel) Install(m *Module) (Directive, bool) {
 		return Directive{}, false
 	}
 	return k.Config.first("install", m.Name)
+}
+
+// AtLeast reports whether a kernel release is major.minor or later.
+func AtLeast(release string, major, minor int) bool {
+	first, rest, _ := strings.Cut(release, ".")
+	if end := strings.IndexFunc(rest, func(r rune) bool { return r < '0' || r > '9' }); end >= 0 {
+		rest = rest[:end]
+	}
+	x, errX := strconv.Atoi(first)
+	y, errY := strconv.Atoi(rest)
+	return errX == nil && errY == nil && (x > major || x == major && y >= minor)
 }
