@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"cmp"
+	"maps"
 	"net"
 	"net/netip"
 	"path"
@@ -68,10 +69,7 @@ func (n *Node) FileSystemList() []*FileSystem {
 }
 
 func sortedBy[T any](m map[string]*T, key func(*T) string) []*T {
-	all := make([]*T, 0, len(m))
-	for _, v := range m {
-		all = append(all, v)
-	}
+	all := slices.AppendSeq(make([]*T, 0, len(m)), maps.Values(m))
 	slices.SortFunc(all, func(a, b *T) int { return cmp.Compare(key(a), key(b)) })
 	return all
 }
@@ -285,12 +283,7 @@ func newNetDev(s fleet.State, i fleet.Interface, primary bool) *NetDev {
 	return d
 }
 
-func toIP(a netip.Addr) net.IP {
-	if !a.IsValid() {
-		return nil
-	}
-	return a.AsSlice()
-}
+func toIP(a netip.Addr) net.IP { return a.AsSlice() }
 
 func maskIP(m fleet.Netmask) net.IP {
 	if m == 0 {
@@ -317,9 +310,7 @@ func orEmpty(m map[string]string) map[string]string {
 
 func cloneWith(m map[string]string, key, value string) map[string]string {
 	out := map[string]string{key: value}
-	for k, v := range m {
-		out[k] = v
-	}
+	maps.Copy(out, m)
 	return out
 }
 

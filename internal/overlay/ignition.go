@@ -2,6 +2,8 @@ package overlay
 
 import (
 	"encoding/json"
+	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,28 +83,12 @@ func (c *renderContext) ignitionJSON() (string, error) {
 
 // compact removes what is not set.
 func compact(o map[string]any) map[string]any {
-	for key, v := range o {
-		switch v := v.(type) {
-		case nil:
-			delete(o, key)
-		case string:
-			if v == "" {
-				delete(o, key)
-			}
-		case []string:
-			if len(v) == 0 {
-				delete(o, key)
-			}
-		case []map[string]any:
-			if len(v) == 0 {
-				delete(o, key)
-			}
-		case int:
-			if v == 0 {
-				delete(o, key)
-			}
+	maps.DeleteFunc(o, func(_ string, v any) bool {
+		if list := reflect.ValueOf(v); list.Kind() == reflect.Slice {
+			return list.Len() == 0
 		}
-	}
+		return v == nil || v == "" || v == 0
+	})
 	return o
 }
 

@@ -116,10 +116,7 @@ func (s *Site) digestOfNodes() fleet.Digest {
 
 // networkOf returns the network of an address, or the zero Network.
 func (s *Site) networkOf(ip net.IP) fleet.Network {
-	a, ok := netip.AddrFromSlice(ip)
-	if !ok {
-		return fleet.Network{}
-	}
+	a, _ := netip.AddrFromSlice(ip) // no network has the zero address
 	n, _ := s.State.NetworkOf(a.Unmap())
 	return n
 }

@@ -2,6 +2,7 @@
 package patch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -92,10 +93,7 @@ func (p Patch) selected(s fleet.State, observed selection.Observer) (fleet.Edit,
 			return fleet.Edit{}, fmt.Errorf("%w patch: rename takes one object, not %d", fleet.ErrInvalid, len(refs))
 		}
 		edit, err := rename(s, refs[0], p.Rename)
-		if err != nil {
-			return fleet.Edit{}, err
-		}
-		return edit, p.only("rename")
+		return edit, cmp.Or(err, p.only("rename"))
 	}
 	edit := fleet.Edit{Puts: make([]fleet.Object, len(refs))}
 	for i, r := range refs {

@@ -1,6 +1,7 @@
 package netif
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"strconv"
@@ -68,10 +69,7 @@ func (p *parser) parseBond(l *Link) {
 	if l.tag("mode") == "" && slices.ContainsFunc(l.Members, func(m *Link) bool { return m.tag("master") == "" }) {
 		b.Mode = "802.3ad" // that of all bonds in Warewulf 4.5, whose ports have no tag
 	}
-	mode := b.Mode
-	if mode == "" {
-		mode = bondModes[0]
-	}
+	mode := cmp.Or(b.Mode, bondModes[0])
 	if mode != "802.3ad" {
 		if b.LACPRate == "fast" {
 			p.doubt(l, "tags.lacp_rate", "%q needs the mode 802.3ad, and the bond has %s", l.tag("lacp_rate"), mode)

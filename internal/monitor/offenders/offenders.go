@@ -8,6 +8,7 @@ package offenders
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -74,9 +75,7 @@ func Rank(state fleet.State, log []events.Event, reach, now time.Time) Ranking {
 		}
 		byNode[o.Node] = o
 	}
-	for _, o := range byNode {
-		r.Offenders = append(r.Offenders, o)
-	}
+	r.Offenders = slices.AppendSeq(r.Offenders, maps.Values(byNode))
 	slices.SortFunc(r.Offenders, func(a, b Offender) int {
 		return cmp.Or(b.total()-a.total(), b.Last.Compare(a.Last), hostlist.Compare(a.Node, b.Node))
 	})

@@ -67,9 +67,7 @@ func (p *Prober) askNameServer(ctx context.Context, server netip.AddrPort, names
 		default:
 			err = fmt.Errorf("answers only with the error %s", dns.RcodeToString[answer.Rcode])
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	return first
 }
@@ -159,10 +157,7 @@ func (p *Prober) askTimeServer(ctx context.Context, server netip.Addr) error {
 		isAnswer, verdict = judgeTime(request, packet)
 		return isAnswer
 	})
-	if err != nil {
-		return err
-	}
-	return verdict
+	return cmp.Or(err, verdict)
 }
 
 // judgeTime reports whether a packet answers an NTP request, and why a client would not take its time.
