@@ -188,17 +188,11 @@ func (e *encoder) value(lead string, v any) {
 // nested writes the lines of a collection below lead. The first line of a list's item stands behind its dash.
 func (e *encoder) nested(lead string, write func()) {
 	before := e.Len()
-	e.line(lead)
-	body := e.Len()
-	e.depth++
-	write()
-	e.depth--
+	e.below(lead, write)
 	if lead == "-" {
-		indent := 2 * (e.depth + 1)
-		rest := append([]byte(nil), e.Bytes()[body+indent:]...)
+		_, body, _ := strings.Cut(string(e.Bytes()[before:]), "\n")
 		e.Truncate(before + 2*e.depth)
-		e.WriteString("- ")
-		e.Write(rest)
+		e.WriteString("- " + body[2*(e.depth+1):])
 	}
 }
 

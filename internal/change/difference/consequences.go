@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // RunningWarnings returns what follows for running nodes if a change of some objects renames or deletes them. runs
@@ -125,9 +126,7 @@ func (c *Comparer) mayLoseBoot(changed []Difference, effects []Effect) (names []
 		}
 	}
 	if all {
-		for n := range c.After.Nodes() {
-			names = append(names, n.Name)
-		}
+		names = append(names, overlay.NodeNames(c.After)...)
 	}
 	for _, e := range effects {
 		if slices.ContainsFunc(e.Fields, decides) {

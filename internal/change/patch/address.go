@@ -99,13 +99,7 @@ func (e *editor) addressesFrom(v FieldValue) ([]netip.Addr, error) {
 func (e *editor) commonValue(path string) string {
 	var common string
 	for i, o := range e.objects {
-		path := e.pathIn(o, path)
-		value := valueOf(o, path)
-		for _, profile := range slices.Backward(e.state.ProfileOrder(o.Profiles())) {
-			if value == "" {
-				value = e.profileValue(profile, path)
-			}
-		}
+		value, _ := e.resolvedValue(o, e.pathIn(o, path))
 		if value == "" || i > 0 && value != common {
 			return ""
 		}

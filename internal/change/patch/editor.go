@@ -177,3 +177,16 @@ func (e *editor) profileValue(profile, path string) string {
 	}
 	return value
 }
+
+// resolvedValue returns the value of a field that is not a list, and the profile from which o inherits it, if any.
+func (e *editor) resolvedValue(o fleet.Object, path string) (value, from string) {
+	if own := valueOf(o, path); own != "" {
+		return own, ""
+	}
+	for _, profile := range slices.Backward(e.state.ProfileOrder(o.Profiles())) {
+		if value := e.profileValue(profile, path); value != "" {
+			return value, profile
+		}
+	}
+	return "", ""
+}

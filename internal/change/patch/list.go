@@ -133,7 +133,7 @@ func (e *editor) listOf(o fleet.Object, path string) list {
 		l.negatable = true
 	case groupsField:
 		l.negatable = true
-		if group, profile := e.groupOf(o); profile != "" {
+		if group, profile := e.resolvedValue(o, groupField); profile != "" {
 			l.inherited[group] = profile
 		}
 	default:
@@ -152,19 +152,6 @@ func (e *editor) listOf(o fleet.Object, path string) list {
 		}
 	}
 	return l
-}
-
-// groupOf returns the field group of o, and the profile that it comes from if o does not set it.
-func (e *editor) groupOf(o fleet.Object) (group, from string) {
-	if own := valueOf(o, groupField); own != "" {
-		return own, ""
-	}
-	for _, profile := range e.state.ProfileOrder(o.Profiles()) {
-		if value := e.profileValue(profile, groupField); value != "" {
-			group, from = value, profile
-		}
-	}
-	return group, from
 }
 
 // warnOfLeftGroups names the nodes that leave a group because their field group gets a new value.

@@ -67,20 +67,15 @@ func (c Change) touched() []string {
 			changed[ref.Kind] = append(changed[ref.Kind], ref.Name)
 		}
 	}
-	every = every || len(changed[fleet.ObjectNetwork])+len(changed[fleet.ObjectCluster]) > 0
+	if every || len(changed[fleet.ObjectNetwork])+len(changed[fleet.ObjectCluster]) > 0 {
+		return slices.Sorted(slices.Values(overlay.NodeNames(c.After)))
+	}
 	nodes := slices.DeleteFunc(changed[fleet.ObjectNode], func(name string) bool {
 		_, exists := c.After.Node(name)
 		return !exists
 	})
 	nodes = append(nodes, c.After.NodesUsing(changed[fleet.ObjectProfile]...)...)
-	if overlays := changed[fleet.ObjectOverlay]; every || len(overlays) > 0 {
-		isChanged := func(name string) bool { return slices.Contains(overlays, name) }
-		for n := range c.After.ResolveAll() {
-			if every || slices.ContainsFunc(overlay.Names(n), isChanged) {
-				nodes = append(nodes, n.Name)
-			}
-		}
-	}
+	nodes = append(nodes, overlay.NodesUsing(c.After, changed[fleet.ObjectOverlay])...)
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
 }

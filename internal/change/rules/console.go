@@ -2,12 +2,9 @@ package rules
 
 import (
 	"fmt"
-	"maps"
 	"regexp"
-	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -17,7 +14,7 @@ var serialConsole = regexp.MustCompile(`^console=((tty[A-Za-z]+)\d+)(,|$)`)
 
 // ConsoleWarnings returns where a change gives nodes two serial consoles of one type. The kernel prints only to the
 // first (Documentation/admin-guide/serial-console.rst), so a node's argument does not override that of its profile.
-func ConsoleWarnings(c Change) (warnings []string) {
+func ConsoleWarnings(c Change) []string {
 	before, nodes := c.Before.Resolver(), map[string][]string{}
 	for n := range nodestate.Resolve(c.After, c.Nodes) {
 		conflict := consoleConflict(n.KernelArgs)
@@ -28,10 +25,7 @@ func ConsoleWarnings(c Change) (warnings []string) {
 			nodes[conflict] = append(nodes[conflict], n.Name)
 		}
 	}
-	for _, conflict := range slices.Sorted(maps.Keys(nodes)) {
-		warnings = append(warnings, fleet.NodeRange(nodes[conflict])+": "+conflict)
-	}
-	return warnings
+	return nodeWarnings(nodes)
 }
 
 // consoleConflict describes the first serial console that the kernel ignores, or returns "".

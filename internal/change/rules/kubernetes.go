@@ -18,7 +18,7 @@ var kubernetesRule = rule{
 }
 
 // kubernetesWarnings returns the hazards for workers of Kubernetes that are new with a change.
-func kubernetesWarnings(c Change) (warnings []string) {
+func kubernetesWarnings(c Change) []string {
 	nodes, before := map[string][]string{}, c.Before.Resolver()
 	for n := range nodestate.Resolve(c.After, c.Nodes) {
 		for _, text := range hazardsOf(c.After, n) {
@@ -37,10 +37,7 @@ func kubernetesWarnings(c Change) (warnings []string) {
 			nodes[left] = append(nodes[left], ref.Name)
 		}
 	}
-	for _, text := range slices.Sorted(maps.Keys(nodes)) {
-		warnings = append(warnings, fleet.NodeRange(nodes[text])+": "+text)
-	}
-	return warnings
+	return nodeWarnings(nodes)
 }
 
 // hazardsOf returns the warnings about the settings of a resolved node.

@@ -7,6 +7,7 @@ package rules
 import (
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -261,6 +262,16 @@ func unusedProfileWarnings(c Change) (warnings []string) {
 		for _, v := range violations(c.After, slices.Values([]fleet.Node{{Settings: p.Settings}}), keyed) {
 			v.Object = o.Ref()
 			warnings = append(warnings, v.String()+" (no node can take the profile like this)")
+		}
+	}
+	return warnings
+}
+
+// nodeWarnings returns one warning for each text that has nodes, sorted by the text.
+func nodeWarnings(nodes map[string][]string) (warnings []string) {
+	for _, text := range slices.Sorted(maps.Keys(nodes)) {
+		if len(nodes[text]) > 0 {
+			warnings = append(warnings, fleet.NodeRange(nodes[text])+": "+text)
 		}
 	}
 	return warnings

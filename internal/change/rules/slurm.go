@@ -3,7 +3,6 @@ package rules
 import (
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -180,22 +179,19 @@ func slurmMismatches(s fleet.State, names []string) map[string][]string {
 }
 
 // slurmMismatchWarnings returns the warnings about lines in slurm.conf that are new with a change.
-func slurmMismatchWarnings(c Change) (warnings []string) {
+func slurmMismatchWarnings(c Change) []string {
 	after := slurmMismatches(c.After, c.Nodes)
 	if after == nil {
 		return nil
 	}
 	before := slurmMismatches(c.Before, c.Nodes)
-	for _, text := range slices.Sorted(maps.Keys(after)) {
-		nodes := slices.DeleteFunc(after[text], func(name string) bool {
+	for text, nodes := range after {
+		after[text] = slices.DeleteFunc(nodes, func(name string) bool {
 			_, known := slices.BinarySearch(before[text], name) // sorted, as c.Nodes are
 			return known
 		})
-		if len(nodes) > 0 {
-			warnings = append(warnings, fleet.NodeRange(nodes)+": "+text)
-		}
 	}
-	return warnings
+	return nodeWarnings(after)
 }
 
 // maxArgument is the length from which on a list of nodes is too long to show in a command.

@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,9 @@ type Head struct {
 
 	ProbeDHCP bool // look for other DHCP servers
 }
+
+// cluster returns h.Cluster, or an empty cluster if it is not known.
+func (h Head) cluster() *Cluster { return cmp.Or(h.Cluster, &Cluster{}) }
 
 // The values of Head.ClusterError that keep nodes from booting.
 var (

@@ -67,7 +67,7 @@ func neededPorts(h Head, l link) []port {
 	if l.peer.Address.IsValid() {
 		kind = controllers
 	}
-	if h.Cluster != nil && h.Cluster.ServesTime {
+	if h.cluster().ServesTime {
 		ports = append(ports, port{protocol: "udp", number: 123, purpose: "NTP", lacking: Warning, clients: nodes})
 	}
 	for _, p := range portsOf(Head{Self: l.peer}, false) {

@@ -74,7 +74,7 @@ func checkLoaders(h Head) Finding {
 		f.What = err.Error()
 	case hasARM:
 		return passed("iPXE is installed for BIOS, and for UEFI on x86-64 and arm64")
-	case h.Cluster == nil || !slices.ContainsFunc(h.Cluster.Versions, isARM):
+	case !slices.ContainsFunc(h.cluster().Versions, isARM):
 		return passed("iPXE is installed for BIOS and for UEFI on x86-64, but not for arm64")
 	default:
 		return Finding{
@@ -103,10 +103,7 @@ func checkDisk(h Head) Finding {
 	if err != nil {
 		return unchecked("the free space in "+dir+" cannot be read", err)
 	}
-	var versions []fleet.ImageVersion
-	if h.Cluster != nil {
-		versions = h.Cluster.Versions
-	}
+	versions := h.cluster().Versions
 	free, wanted := int64(disk.Bavail)*disk.Bsize, problem.WantedSpace(versions)
 	f := Finding{Result: Problem, Fix: "free space on that filesystem, enlarge it, or mount another one at " + h.Dir}
 	switch {
@@ -132,10 +129,7 @@ func checkNeighbours(h Head, links []link) (findings []Finding) {
 	if err != nil {
 		return []Finding{unchecked("the addresses of this machine cannot be listed", err)}
 	}
-	var nodes []netip.Addr
-	if h.Cluster != nil {
-		nodes = h.Cluster.NodeAddresses
-	}
+	nodes := h.cluster().NodeAddresses
 	for _, ipv6 := range familiesOf(h, links) {
 		if limit, err := neighbourLimit(ipv6); err != nil {
 			findings = append(findings, unchecked("the size of the neighbour table cannot be read", err))
@@ -193,12 +187,8 @@ func checkClock(ctx context.Context, h Head) []Finding {
 	if err != nil {
 		return []Finding{unchecked("the state of the clock cannot be read", err)}
 	}
-	var created time.Time
-	if h.Cluster != nil {
-		created = h.Cluster.Created
-	}
-	findings := []Finding{judgeClock(time.Now(), created, clock.Status&unix.STA_UNSYNC == 0)}
-	if h.Cluster == nil || !h.Cluster.ServesTime {
+	findings := []Finding{judgeClock(time.Now(), h.cluster().Created, clock.Status&unix.STA_UNSYNC == 0)}
+	if !h.cluster().ServesTime {
 		return findings
 	}
 	prober := serverprobe.Prober{Dial: new(net.Dialer).DialContext}

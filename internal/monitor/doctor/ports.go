@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/lib/orderedset"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // A port is one that a controller opens.
@@ -172,10 +173,7 @@ func worstOf(ports []port) Result {
 }
 
 // readProcess returns a file of a process in /proc, or "" if the process has ended.
-func readProcess(pid int, name string) string {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, name))
-	return strings.TrimSpace(string(text))
-}
+func readProcess(pid int, name string) string { return sysfs.Text("/proc", strconv.Itoa(pid), name) }
 
 var serviceInCgroup = regexp.MustCompile(`(?m)/system\.slice/(?:.*/)?([^/\n]+\.service)$`)
 

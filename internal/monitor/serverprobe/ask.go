@@ -7,13 +7,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/samara-hpc/samara/internal/config/hostnames"
 )
 
 // The ports of the servers.
@@ -114,14 +115,7 @@ func (p *Prober) resolve(ctx context.Context, servers []netip.Addr, names []stri
 				break
 			}
 			for _, record := range answer.Answer {
-				var ip net.IP
-				switch r := record.(type) {
-				case *dns.A:
-					ip = r.A
-				case *dns.AAAA:
-					ip = r.AAAA
-				}
-				if address, ok := netip.AddrFromSlice(ip); ok {
+				if address := hostnames.AddressIn(record); address.IsValid() {
 					found = append(found, address.Unmap())
 				}
 			}
