@@ -120,7 +120,7 @@ func (b oldBuilder[V, L]) node(s fleet.State, n *Node) *oldNode[V, L] {
 		Kernel: &oldKernel[V]{
 			Version:  b.derived(""),
 			Override: b.value(n.resolved.KernelVersion, "kernel_version"),
-			Args:     b.value(joined(n.Kernel.Args), "kernel_args"),
+			Args:     b.value(strings.Join(n.Kernel.Args, " "), "kernel_args"),
 		},
 		Ipmi:        b.ipmi(n.Ipmi),
 		NetDevs:     map[string]*oldNetDev[V]{},

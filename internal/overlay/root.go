@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -205,7 +206,7 @@ func (d *root) FileSystemList() []*FileSystem       { return d.reads(inDisks).Fi
 func (d *root) Kernel() *Kernel                     { return d.reads(inKernel).Kernel }
 func (d *root) KernelVersion() string               { return d.reads(inKernel).Kernel.Version }
 func (d *root) KernelOverride() string              { return d.reads(inKernel).Kernel.Version }
-func (d *root) KernelArgs() string                  { return joined(d.reads(inKernel).Kernel.Args) }
+func (d *root) KernelArgs() string                  { return strings.Join(d.reads(inKernel).Kernel.Args, " ") }
 func (d *root) Ipmi() *Ipmi                         { return d.reads(inIpmi).Ipmi }
 func (d *root) Discoverable() Bool                  { return d.reads(inSettings).Discoverable }
 func (d *root) AssetKey() string                    { return d.reads(inSettings).AssetKey }

@@ -147,9 +147,6 @@ func (s *Site) serverOf(n fleet.Node) server {
 	return out
 }
 
-// joined returns words as one text.
-func joined(words []string) string { return strings.Join(words, " ") }
-
 // imageOf returns the image version that a node boots next. It is zero if there is none: such a node has files, too.
 func (s *Site) imageOf(n fleet.Node) fleet.ImageRef {
 	img, v, _ := s.State.VersionFor(n.Image, n.Arch)

@@ -75,9 +75,6 @@ func (d *root) trace(kind ReadKind, path string) ([]byte, bool) {
 	return d.site.read(Read{d.source, kind, path})
 }
 
-// A Fault is a setting with a wrong or missing value.
-type Fault = tagvalue.Fault
-
 // linkOverlays can have faults only in interfaces. Their files differ for each node, so parsing the interfaces is much
 // faster than rendering them.
 var linkOverlays = [...]string{
@@ -86,13 +83,13 @@ var linkOverlays = [...]string{
 
 // ShippedFaults returns, by node, a setting for which a template that comes with Samara fails. It renders in this
 // process, without secrets and images, and skips the overlays in except.
-func ShippedFaults(state fleet.State, nodes, except []string) map[string]Fault {
+func ShippedFaults(state fleet.State, nodes, except []string) map[string]tagvalue.Fault {
 	r := NewRenderer()
 	r.SetSite(&Site{
 		State:     state,
 		ImageFile: func(fleet.ImageRef, string) ([]byte, error) { return nil, fs.ErrNotExist },
 	})
-	faults := map[string]Fault{}
+	faults := map[string]tagvalue.Fault{}
 	for _, node := range nodes {
 		n, of, err := r.root(node, fleet.ImageRef{})
 		if err != nil {
@@ -110,7 +107,7 @@ func ShippedFaults(state fleet.State, nodes, except []string) map[string]Fault {
 				if _, found := faults[node]; found || !o.shipped[f.Path] || slices.Contains(except, name) {
 					continue
 				}
-				if fault, ok := errors.AsType[Fault](r.template(o, f, of).err); ok {
+				if fault, ok := errors.AsType[tagvalue.Fault](r.template(o, f, of).err); ok {
 					faults[node] = fault
 				}
 			}

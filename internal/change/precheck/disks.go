@@ -16,21 +16,18 @@ import (
 // checkDisks returns why the disks of a node would not work after a change, or else warnings. A rollback and an import
 // bring what a site has lived with, so they get warnings only.
 func (c Checker) checkDisks(ctx context.Context, change rules.Change) ([]string, error) {
-	return c.forecastDisks(ctx, diskChange(change, c.Restores || change.Edit.Import))
-}
-
-// warnOfDisks is checkDisks for a change of images, which is never refused because of disks.
-func (c Checker) warnOfDisks(ctx context.Context, change rules.Change) ([]string, error) {
-	return c.forecastDisks(ctx, diskChange(change, true))
-}
-
-func (c Checker) forecastDisks(ctx context.Context, change diskcheck.Change) ([]string, error) {
 	if len(change.Nodes) == 0 {
 		return nil, nil
 	}
 	defer patience.Step(ctx, "check disks")()
-	warnings, refusal := c.Disks.Check(ctx, change)
+	warnings, refusal := c.Disks.Check(ctx, diskChange(change, c.Restores || change.Edit.Import))
 	return warnings, cmp.Or(ctx.Err(), refusal)
+}
+
+// warnOfDisks is checkDisks for a change of images, which is never refused because of disks.
+func (c Checker) warnOfDisks(ctx context.Context, change rules.Change) ([]string, error) {
+	c.Restores = true
+	return c.checkDisks(ctx, change)
 }
 
 func diskChange(c rules.Change, lenient bool) diskcheck.Change {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -14,7 +15,7 @@ import (
 // change for one of them. build is called again after such values were found. replaced are the overlays of Samara that
 // the site has its own versions of.
 func FinishWithoutFaults(build func() *Editor, replaced []string) (fleet.Edit, []Finding) {
-	faults := map[string][]overlay.Fault{} // by node
+	faults := map[string][]tagvalue.Fault{} // by node
 	for {
 		e := build()
 		e.leaveOutFaults(faults)
@@ -32,7 +33,7 @@ func FinishWithoutFaults(build func() *Editor, replaced []string) (fleet.Edit, [
 // leaveOutFaults removes wrong values of tags and interfaces from nodes. It removes the node if that has not helped, or
 // if the fault is in another field: a resource has all mounts or all users. If the cluster has the node already, a
 // value that the node cannot be kept from inheriting is first removed from the profile.
-func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
+func (e *Editor) leaveOutFaults(faults map[string][]tagvalue.Fault) {
 	excluded := map[FieldRef][]string{}
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		o, tries := fleet.Object{Node: e.Nodes[name]}, map[string]int{}

@@ -39,10 +39,6 @@ type file struct {
 // moment, which the Raft log needs more.
 const replaceInterval = 30 * time.Second
 
-func newFile(dir string, limit int) *file {
-	return &file{path: filepath.Join(dir, fileName), limit: limit}
-}
-
 // encode returns the line of an event.
 func encode(e Event) []byte {
 	text, _ := json.Marshal(e) // only a time beyond the year 9999 fails, and decode rejects that line

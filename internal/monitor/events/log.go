@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -93,7 +94,7 @@ func Open(c Config) *Log {
 	}
 	l := &Log{
 		Config:  c,
-		file:    newFile(c.Dir, c.Budget*3/2),
+		file:    &file{path: filepath.Join(c.Dir, fileName), limit: c.Budget * 3 / 2},
 		disk:    make(chan struct{}, 1),
 		origins: map[string][]*entry{},
 		shares:  map[shareKey]*share{},
