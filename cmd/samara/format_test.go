@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/monitor/redact"
 )
@@ -63,7 +64,7 @@ func machineRoutes() api.RouteList {
 	return api.RouteList{
 		answer(api.PowerNodes, []power.Result{{Node: "n1", State: power.StateOn}}),
 		answer(api.CheckPower, []power.Check{{Node: "n1", Protocol: "redfish"}}),
-		answer(api.ReadSensors, []power.Sensors{{Node: "n1"}}),
+		answer(api.ReadSensors, []sensors.Sensors{{Node: "n1"}}),
 		answer(api.DiffNodes, api.NodeDiffs{Clean: []string{"n1"}}),
 		answer(api.RefreshNodes, api.Refreshed{}),
 		answer(api.Redact, []redact.File{}),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
@@ -29,8 +30,8 @@ func (m *fakeController) withServers(latest map[string]fleet.Boot) map[string]fl
 
 // readServer returns what the BMC of a node answers. j2 has an older BIOS, j3 another BIOS setting, j4 a pending one,
 // and that of j5 fails.
-func readServer(node string) (power.Hardware, error) {
-	h := power.Hardware{
+func readServer(node string) (hwinventory.Hardware, error) {
+	h := hwinventory.Hardware{
 		Parts: []fleet.Part{
 			{Kind: fleet.PartSystem, Vendor: "Example, Inc.", Model: "R750", Serial: "SN-" + node},
 			{Kind: fleet.PartBIOS, Firmware: "2.10"},
@@ -46,7 +47,7 @@ func readServer(node string) (power.Hardware, error) {
 	case "j4":
 		h.Pending = map[string]string{"LogicalProc": "On"}
 	case "j5":
-		return power.Hardware{}, errors.New("the BMC does not answer")
+		return hwinventory.Hardware{}, errors.New("the BMC does not answer")
 	}
 	return h, nil
 }
@@ -57,7 +58,7 @@ func (m *fakeController) hardwareRoutes(readings *inventory.Store) api.RouteList
 		return mapSlice(r.Nodes, func(node string) power.Result {
 			n, _ := m.State().Resolve(node)
 			found, err := readServer(node)
-			readings.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, power.Everything), found, err)
+			readings.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, hwinventory.Everything), found, err)
 			return power.Result{Node: node, Error: readings.Machine(node).BMC.Attempt.Failure}
 		}), nil
 	}

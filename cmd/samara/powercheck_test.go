@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 )
 
 // printed returns what a function of app prints as a table, and its error.
@@ -47,18 +48,18 @@ problem: n[901-1000], for example n901: ` + checks[900].Problems[0] + "\n"
 }
 
 func TestSensorsOfSeveralNodesAreSummarized(t *testing.T) {
-	found := []power.Sensors{{
+	found := []sensors.Sensors{{
 		Node: "n1",
-		Readings: []power.Reading{
-			{Kind: power.KindTemperature, Name: "Inlet", Value: new(21.0), Unit: "C", Health: power.HealthOK},
-			{Kind: power.KindTemperature, Name: "CPU", Value: new(60.26), Unit: "C"},
-			{Kind: power.KindTemperature, Name: "TLimit", Value: new(70.0), Unit: "C"},
-			{Kind: power.KindFan, Name: "Fan 1", Value: new(6000.0), Unit: "RPM"},
-			{Kind: power.KindFan, Name: "Fan 2", Unit: "RPM", Health: power.HealthCritical},
-			{Kind: power.KindFan, Name: "Fan 3", Value: new(5000.0), Unit: "RPM"},
-			{Kind: power.KindPower, Name: "Total", Value: new(450.0), Unit: "W"},
+		Readings: []sensors.Reading{
+			{Kind: sensors.KindTemperature, Name: "Inlet", Value: new(21.0), Unit: "C", Health: sensors.HealthOK},
+			{Kind: sensors.KindTemperature, Name: "CPU", Value: new(60.26), Unit: "C"},
+			{Kind: sensors.KindTemperature, Name: "TLimit", Value: new(70.0), Unit: "C"},
+			{Kind: sensors.KindFan, Name: "Fan 1", Value: new(6000.0), Unit: "RPM"},
+			{Kind: sensors.KindFan, Name: "Fan 2", Unit: "RPM", Health: sensors.HealthCritical},
+			{Kind: sensors.KindFan, Name: "Fan 3", Value: new(5000.0), Unit: "RPM"},
+			{Kind: sensors.KindPower, Name: "Total", Value: new(450.0), Unit: "W"},
 		},
-		Events: []power.Event{{Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Message: "Fan 2 has failed"}},
+		Events: []sensors.Event{{Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Message: "Fan 2 has failed"}},
 	}, {Node: "n2", Error: "no answer"}}
 	got, err := printed(func(a *app, cmd *cobra.Command) error { return a.printSensors(cmd, found, false) })
 	const want = `NODE  POWER  FANS           HOTTEST

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 )
 
 func newNodeSensors(a *app) *cobra.Command {
@@ -32,11 +32,11 @@ each has one line, followed by the sensors that are not ok.`,
 	cmd.Flags().IntVar(&events, "events", 5, "show the last `N` entries of each event log")
 	cmd.Flags().BoolVar(&all, "all", false, "show every sensor of several nodes")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if events < 0 || events > power.MaxEvents {
-			return usagef("--events %d: want 0 to %d", events, power.MaxEvents)
+		if events < 0 || events > sensors.MaxEvents {
+			return usagef("--events %d: want 0 to %d", events, sensors.MaxEvents)
 		}
 		read := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
-			var found []power.Sensors
+			var found []sensors.Sensors
 			for some := range slices.Chunk(names, api.MaxSensorNodes) {
 				more, err := api.ReadSensors.Call(ctx, c, api.SensorsRequest{Nodes: some, Events: events}, bar.update)
 				if err != nil {
@@ -47,14 +47,14 @@ each has one line, followed by the sensors that are not ok.`,
 			bar.close()
 			return a.printSensors(cmd, found, all || len(found) == 1)
 		}
-		return a.readNodes(cmd, args, []power.Sensors{}, read)
+		return a.readNodes(cmd, args, []sensors.Sensors{}, read)
 	}
 	a.failEmptyFlag(cmd)
 	return cmd
 }
 
 // printSensors prints all readings or a summary, and the events. The error has the number of nodes that were not read.
-func (a *app) printSensors(cmd *cobra.Command, found []power.Sensors, all bool) error {
+func (a *app) printSensors(cmd *cobra.Command, found []sensors.Sensors, all bool) error {
 	head := []string{"NODE", "KIND", "SENSOR", "VALUE", "UNIT", "HEALTH"}
 	readings, unwell := table{head: head}, table{head: head}
 	summary := table{head: []string{"NODE", "POWER", "FANS", "HOTTEST"}}
@@ -64,7 +64,7 @@ func (a *app) printSensors(cmd *cobra.Command, found []power.Sensors, all bool) 
 	for _, s := range found {
 		for _, r := range s.Readings {
 			row := orDashes(s.Node, string(r.Kind), r.Name, readingText(r), r.Unit, string(r.Health))
-			if readings.add(row...); r.Health == power.HealthWarning || r.Health == power.HealthCritical {
+			if readings.add(row...); r.Health == sensors.HealthWarning || r.Health == sensors.HealthCritical {
 				unwell.add(row...)
 			}
 		}
@@ -97,7 +97,7 @@ func (a *app) printSensors(cmd *cobra.Command, found []power.Sensors, all bool) 
 }
 
 // readingText returns a value with one decimal at most, or "" if there is none.
-func readingText(r power.Reading) string {
+func readingText(r sensors.Reading) string {
 	if r.Value == nil {
 		return ""
 	}
@@ -109,11 +109,11 @@ var marginName = regexp.MustCompile(`(?i)tlimit|margin|mrgn`)
 
 // summarizeSensors returns a row with the highest power, which is that of the whole machine if its BMC measures that,
 // the range of the fans, and the highest temperature.
-func summarizeSensors(s power.Sensors) []string {
-	inUnit := func(unit string) []power.Reading {
+func summarizeSensors(s sensors.Sensors) []string {
+	inUnit := func(unit string) []sensors.Reading {
 		of := slices.Clone(s.Readings)
-		of = slices.DeleteFunc(of, func(r power.Reading) bool { return r.Unit != unit || r.Value == nil })
-		slices.SortStableFunc(of, func(a, b power.Reading) int { return cmp.Compare(*b.Value, *a.Value) })
+		of = slices.DeleteFunc(of, func(r sensors.Reading) bool { return r.Unit != unit || r.Value == nil })
+		slices.SortStableFunc(of, func(a, b sensors.Reading) int { return cmp.Compare(*b.Value, *a.Value) })
 		return of
 	}
 	var watts, fans, hottest string
@@ -125,7 +125,7 @@ func summarizeSensors(s power.Sensors) []string {
 			fans = fmt.Sprintf("%s-%s %s", readingText(of[len(of)-1]), readingText(of[0]), unit)
 		}
 	}
-	isMargin := func(r power.Reading) bool { return marginName.MatchString(r.Name) }
+	isMargin := func(r sensors.Reading) bool { return marginName.MatchString(r.Name) }
 	if of := slices.DeleteFunc(inUnit("C"), isMargin); len(of) > 0 {
 		hottest = fmt.Sprintf("%s C, %s", readingText(of[0]), of[0].Name)
 	}

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
@@ -19,11 +20,11 @@ func (r *rig) readBMC(t *testing.T, node, smt string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.parts.Inventory.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, power.Everything),
-		power.Hardware{
+	r.parts.Inventory.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, hwinventory.Everything),
+		hwinventory.Hardware{
 			Parts:    []fleet.Part{{Kind: fleet.PartSystem, Model: "R750", Serial: "S1"}},
 			Settings: map[string]string{"SMT": smt},
-			Registry: power.Registry{"SMT": {}},
+			Registry: bios.Registry{"SMT": {}},
 		}, nil)
 }
 

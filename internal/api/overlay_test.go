@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 	"github.com/samara-hpc/samara/internal/monitor/redact"
 	"github.com/samara-hpc/samara/internal/node/nodelog"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -54,15 +56,15 @@ func overlayRoutes() RouteList {
 		CheckPower.Bind(func(context.Context, PowerCheckRequest, func(Progress)) ([]power.Check, error) {
 			return []power.Check{{Node: "n1", Protocol: "redfish", Actions: map[power.Action]string{power.On: "On"}}}, nil
 		}),
-		ReadSensors.Bind(func(context.Context, SensorsRequest, func(Progress)) ([]power.Sensors, error) {
-			return []power.Sensors{{
+		ReadSensors.Bind(func(context.Context, SensorsRequest, func(Progress)) ([]sensors.Sensors, error) {
+			return []sensors.Sensors{{
 				Node:     "n1",
-				Readings: []power.Reading{{Kind: power.KindFan, Name: "Fan 1", Value: new(40.5), Unit: "%"}},
-				Events:   []power.Event{{Message: "Log cleared"}},
+				Readings: []sensors.Reading{{Kind: sensors.KindFan, Name: "Fan 1", Value: new(40.5), Unit: "%"}},
+				Events:   []sensors.Event{{Message: "Log cleared"}},
 			}}, nil
 		}),
 		RecordBMCs.Bind(func(context.Context, RecordRequest, func(Progress)) ([]power.Recording, error) {
-			return []power.Recording{{Answers: []power.Answer{{Request: "/redfish/v1/", JSON: []byte("{}")}}}}, nil
+			return []power.Recording{{Answers: []bmc.Answer{{Request: "/redfish/v1/", JSON: []byte("{}")}}}}, nil
 		}),
 		Redact.Bind(func(context.Context, RedactRequest, func(Progress)) ([]redact.File, error) {
 			return []redact.File{{Name: "a.log", Content: redact.Mark}}, nil

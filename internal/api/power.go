@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/monitor"
@@ -132,7 +133,7 @@ var CheckPower = ProgressEndpoint[PowerCheckRequest, []power.Check]{
 // A SensorsRequest asks for the sensors of nodes, and the last entries of their event logs.
 type SensorsRequest struct {
 	Nodes  []string `json:"nodes"`            // at most MaxSensorNodes
-	Events int      `json:"events,omitempty"` // of each node, at most power.MaxEvents
+	Events int      `json:"events,omitempty"` // of each node, at most sensors.MaxEvents
 }
 
 func (q *SensorsRequest) validate(r *Request) error { return r.permitNodes(q.Nodes) }
@@ -141,7 +142,7 @@ func (q *SensorsRequest) validate(r *Request) error { return r.permitNodes(q.Nod
 const MaxSensorNodes = 512
 
 // ReadSensors is the endpoint for sensors. Viewers may not use it, for the reasons of CheckPower.
-var ReadSensors = ProgressEndpoint[SensorsRequest, []power.Sensors]{
+var ReadSensors = ProgressEndpoint[SensorsRequest, []sensors.Sensors]{
 	route: "POST /v1/power/sensors", allow: technicians, scoped: true, readOnly: true, limit: maxNodeList,
 	doc: "Read sensors and event logs from the BMCs of up to 512 nodes. The answer is lines of JSON.",
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -28,9 +28,9 @@ var reconnectBackoff = retry.Backoff{Base: 2 * time.Second, Max: 5 * time.Minute
 
 // Config configures a Console.
 type Config struct {
-	Controller string        // the one that has the console, for its log
-	Machine    power.Machine // at first; see SetMachine
-	Options    power.ConsoleOptions
+	Controller string      // the one that has the console, for its log
+	Machine    bmc.Machine // at first; see SetMachine
+	Options    bmc.ConsoleOptions
 	Log        *Log
 	Slots      *semaphore.Weighted // limits the BMCs that are logged in to at a time
 	Panicked   func(reason string) // called when the console shows a kernel panic; nil is for nobody
@@ -47,7 +47,7 @@ type Console struct {
 	logFails bool // belongs to Run
 
 	mu      sync.Mutex
-	machine power.Machine
+	machine bmc.Machine
 	conn    io.ReadWriteCloser // nil while there is none
 	failure string             // why there is none
 	steal   bool               // take the console over from another program, once
@@ -68,7 +68,7 @@ func New(c Config) *Console {
 }
 
 // SetMachine changes how the console is reached. If that differs, it connects again.
-func (c *Console) SetMachine(m power.Machine) {
+func (c *Console) SetMachine(m bmc.Machine) {
 	m = reachedBy(m)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,7 +79,7 @@ func (c *Console) SetMachine(m power.Machine) {
 }
 
 // reachedBy returns a machine with the settings by which its console is reached.
-func reachedBy(m power.Machine) power.Machine {
+func reachedBy(m bmc.Machine) bmc.Machine {
 	m.BMC.Console, m.BMC.EscapeChar, m.BMC.Tags = nil, "", nil
 	return m
 }
@@ -122,7 +122,7 @@ func (c *Console) Run(ctx context.Context) {
 			last = text
 		}
 		delay := reconnectBackoff.Delay(failures)
-		if errors.Is(err, power.ErrRejected) {
+		if errors.Is(err, bmc.ErrRejected) {
 			delay = rejectedDelay
 		}
 		select {
@@ -192,7 +192,7 @@ func (c *Console) open(ctx context.Context) (io.ReadWriteCloser, error) {
 	defer cancel()
 	o := c.Options
 	o.TakeOver = func(holder netip.AddrPort) bool { return steal || c.Options.TakeOver(holder) }
-	conn, err := power.OpenConsole(limited, m, o)
+	conn, err := Open(limited, m, o)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil && !errors.Is(err, fleet.ErrUnavailable) {
 		err = fmt.Errorf("no answer from its BMC at %s within %s", m.BMC.Address, openTimeout)
 	}

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 )
@@ -38,9 +38,14 @@ func newBMC(t *testing.T, p personality.Name) *ipmi.Server {
 // run holds the console of a BMC until the test ends.
 func run(t *testing.T, b *ipmi.Server, password string) *Console {
 	t.Helper()
-	m := power.Machine{Node: "n1", BMC: fleet.BMC{Address: b.Address.Addr(), Port: int(b.Address.Port()), User: "admin", Password: fleet.Secret(password)}}
+	m := bmc.Machine{Node: "n1", BMC: fleet.BMC{
+		Address:  b.Address.Addr(),
+		Port:     int(b.Address.Port()),
+		User:     "admin",
+		Password: fleet.Secret(password),
+	}}
 	c := New(Config{Controller: "head1", Machine: m, Log: openLog(t, t.TempDir()), Slots: semaphore.NewWeighted(1),
-		Options: power.ConsoleOptions{TakeOver: func(netip.AddrPort) bool { return false }}})
+		Options: bmc.ConsoleOptions{TakeOver: func(netip.AddrPort) bool { return false }}})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { defer close(ended); c.Run(ctx) }()
@@ -81,7 +86,13 @@ func consoleIsLoggedAndTheGapIsMarked(t *testing.T, p personality.Name) {
 	waitFor(t, c.Log, "[samara head1] console lost: ")
 	b = newBMC(t, p)
 	defer b.Close()
-	c.SetMachine(power.Machine{Node: "n1", BMC: fleet.BMC{Address: b.Address.Addr(), Port: int(b.Address.Port()), User: "admin", Password: fleet.Secret("secret"), Driver: fleet.BMCLANPlus}}) // so that it does not wait
+	c.SetMachine(bmc.Machine{Node: "n1", BMC: fleet.BMC{
+		Address:  b.Address.Addr(),
+		Port:     int(b.Address.Port()),
+		User:     "admin",
+		Password: fleet.Secret("secret"),
+		Driver:   fleet.BMCLANPlus,
+	}}) // so that it does not wait
 	b.Print("login: ")
 	if got := waitFor(t, c.Log, "login: "); strings.Count(got, "console connected") != 2 {
 		t.Errorf("the log marks no gap: %q", got)

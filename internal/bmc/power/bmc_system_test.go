@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/test/fakes/ipmisim"
 )
 
@@ -30,7 +31,7 @@ func TestWakeOnLANSendsAMagicPacket(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	m := Machine{Node: "n1", MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, BMC: fleet.BMC{Driver: fleet.BMCWakeOnLAN}}
+	m := bmc.Machine{Node: "n1", MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, BMC: fleet.BMC{Driver: fleet.BMCWakeOnLAN}}
 	m.Subnet = netip.MustParsePrefix("127.0.0.9/32")
 	if got := do(t, m, On); got != (Result{Node: "n1"}) {
 		t.Errorf("on: %+v", got)
@@ -57,8 +58,8 @@ func TestIPMISwitchesMachinesOfOpenIPMIOverIPv6(t *testing.T) {
 		t.Fatal(err)
 	}
 	startIPMISim(t, at)
-	bmc := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}
-	if got := do(t, Machine{Node: "n1", BMC: bmc}, On); got != (Result{Node: "n1", State: StateOn}) {
+	login := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}
+	if got := do(t, bmc.Machine{Node: "n1", BMC: login}, On); got != (Result{Node: "n1", State: StateOn}) {
 		t.Errorf("on: %+v", got)
 	}
 }

@@ -2,6 +2,7 @@ package power
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -17,14 +18,16 @@ import (
 	"github.com/bougou/go-ipmi/pkg/transport/udp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/console"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
-func do(t *testing.T, m Machine, a Action) Result {
+func do(t *testing.T, m bmc.Machine, a Action) Result {
 	t.Helper()
 	s := NewSwitch(t.TempDir())
 	s.poll = 20 * time.Millisecond
-	return s.Do(t.Context(), []Machine{m}, a, nil)[0]
+	return s.Do(t.Context(), []bmc.Machine{m}, a, nil)[0]
 }
 
 // freeUDP returns an address that nobody listens at.
@@ -67,8 +70,8 @@ func switchByIPMI(t *testing.T, start func(*testing.T, netip.AddrPort)) {
 	t.Helper()
 	at := freeUDP(t)
 	start(t, at)
-	bmc := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}
-	m := Machine{Node: "n1", BMC: bmc}
+	login := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}
+	m := bmc.Machine{Node: "n1", BMC: login}
 	for _, step := range []struct {
 		a     Action
 		state State
@@ -97,16 +100,45 @@ case $1 in status) read -r state <"$f"; echo "$state";; *) echo "$1" >"$f";; esa
 			t.Fatal(err)
 		}
 	}
-	m := Machine{Node: "n1", BMC: fleet.BMC{Address: netip.MustParseAddr("10.2.0.1"), Template: "pdu", Password: fleet.Secret("secret")}}
+	m := bmc.Machine{Node: "n1", BMC: fleet.BMC{
+		Address:  netip.MustParseAddr("10.2.0.1"),
+		Template: "pdu",
+		Password: fleet.Secret("secret"),
+	}}
 	s := NewSwitch(dir)
 	for _, a := range []Action{On, Off} {
-		if got := s.Do(t.Context(), []Machine{m}, a, nil)[0]; string(got.State) != string(a) || got.Error != "" {
+		if got := s.Do(t.Context(), []bmc.Machine{m}, a, nil)[0]; string(got.State) != string(a) || got.Error != "" {
 			t.Errorf("%s: %+v", a, got)
 		}
 	}
 	settings.Observe(t, fleet.Node{Name: "n1", Settings: fleet.Settings{BMC: m.BMC}}, "bmc.template", "pdu")
 	m.BMC.Template = "missing"
-	if got := s.Do(t.Context(), []Machine{m}, Status, nil)[0]; !strings.Contains(got.Error, "--bmc-template") {
+	if got := s.Do(t.Context(), []bmc.Machine{m}, Status, nil)[0]; !strings.Contains(got.Error, "--bmc-template") {
 		t.Errorf("without the program: %+v", got)
 	}
+}
+
+func TestCauseOfATimeoutLacksTheAddress(t *testing.T) {
+	m := bmc.Machine{Node: "n17", BMC: fleet.BMC{Address: netip.MustParseAddr("10.2.0.17")}}
+	text, cause := bmc.Describe(errTimeout(m, 20*time.Second, nil))
+	if want := "no answer from its BMC within 20s"; cause != want || !strings.Contains(text, "17") {
+		t.Errorf("%q has the cause %q, want %q", text, cause, want)
+	}
+}
+
+func openConsole(t *testing.T, m bmc.Machine, o bmc.ConsoleOptions) (io.ReadWriteCloser, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	return console.Open(ctx, m, o)
+}
+
+func mustOpenConsole(t *testing.T, m bmc.Machine, o bmc.ConsoleOptions) io.ReadWriteCloser {
+	t.Helper()
+	c, err := openConsole(t, m, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return c
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 )
@@ -52,7 +53,7 @@ func TestOldTLSWorksOnceTheCertificateIsTrusted(t *testing.T) {
 			"a negative serial number": {Certificates: []tls.Certificate{withNegativeSerial(t)}},
 		} {
 			r := newTLSServer(t, p, config)
-			m := machineOf(t, r)
+			m := bmctest.MachineOf(t, r)
 			m.BMC.Certificate = ""
 			if got := do(t, m, Status); !strings.Contains(got.Error, "samara power trust n1") {
 				t.Errorf("%s, not trusted yet: %+v, want what to do", what, got)
@@ -67,7 +68,7 @@ func TestOldTLSWorksOnceTheCertificateIsTrusted(t *testing.T) {
 
 func TestTooOldTLSIsExplained(t *testing.T) {
 	old := &tls.Config{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}
-	m := machineOf(t, newTLSServer(t, personality.ILO, old))
+	m := bmctest.MachineOf(t, newTLSServer(t, personality.ILO, old))
 	m.BMC.Certificate = ""
 	if got := do(t, m, Certificate); !strings.Contains(got.Error, "needs TLS 1.2") {
 		t.Errorf("got %+v, want what the BMC lacks", got)

@@ -9,7 +9,14 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/ipmi"
 )
+
+// An ipmiBMC switches a machine by IPMI.
+type ipmiBMC struct {
+	*ipmi.Session
+	optionalSteps
+}
 
 // A chassisControl is what an action sends by IPMI (IPMI 2.0, 28.3).
 type chassisControl struct {
@@ -30,7 +37,7 @@ var errNoCycle = errors.New("the BMC has no power cycle")
 
 func (i *ipmiBMC) state(ctx context.Context) (State, error) {
 	var s chassis.GetChassisStatusResponse
-	if err := i.ask(ctx, &chassis.GetChassisStatusRequest{}, &s); err != nil {
+	if err := i.Ask(ctx, &chassis.GetChassisStatusRequest{}, &s); err != nil {
 		return "", err
 	}
 	if s.PowerIsOn {
@@ -43,7 +50,7 @@ func (i *ipmiBMC) act(ctx context.Context, a Action, netboot bool) error {
 	if netboot {
 		// Many BMCs drop the override after a minute without a chassis command, so the two come together.
 		switch err := i.overrideBoot(ctx); {
-		case hasCode(err, types.CodeNodeBusy, types.CodeCannotProvideResponseBMCInitialize):
+		case ipmi.HasCode(err, types.CodeNodeBusy, types.CodeCannotProvideResponseBMCInitialize):
 			return err
 		case err != nil:
 			i.overrideErr = errNoOverride(err)
@@ -52,11 +59,11 @@ func (i *ipmiBMC) act(ctx context.Context, a Action, netboot bool) error {
 		}
 	}
 	request := &chassis.ChassisControlRequest{ChassisControl: chassisControls[a].code}
-	err := i.ask(ctx, request, &client.CommandRawResponse{})
-	if a == Cycle && hasCode(err, types.CodeRequestDataFieldInvalid, types.CodeParameterOutOfRange) {
+	err := i.Ask(ctx, request, &client.CommandRawResponse{})
+	if a == Cycle && ipmi.HasCode(err, types.CodeRequestDataFieldInvalid, types.CodeParameterOutOfRange) {
 		return errNoCycle
 	}
-	if (a == Cycle || a == Reset) && hasCode(err, types.CodeNotSupported) { // "in the present state"
+	if (a == Cycle || a == Reset) && ipmi.HasCode(err, types.CodeNotSupported) { // "in the present state"
 		if now, _ := i.state(ctx); now == StateOff { // it has gone off since its state was read
 			return i.act(ctx, On, netboot)
 		}
@@ -68,7 +75,7 @@ func (i *ipmiBMC) act(ctx context.Context, a Action, netboot bool) error {
 func (i *ipmiBMC) overrideBoot(ctx context.Context) error {
 	set := func(parameter types.BootOptionParamSelector, data []byte) error {
 		request := &chassis.SetSystemBootOptionsParamRequest{ParamSelector: parameter, ParamData: data}
-		return i.ask(ctx, request, &client.CommandRawResponse{})
+		return i.Ask(ctx, request, &client.CommandRawResponse{})
 	}
 	// Firmware may ignore an override that it has marked as handled. A mask and a value clear that mark, which not all
 	// BMCs have.
@@ -78,7 +85,7 @@ func (i *ipmiBMC) overrideBoot(ctx context.Context) error {
 		BIOSBootType:       types.BIOSBootTypeEFI,
 		BootDeviceSelector: types.BootDeviceSelectorForcePXE,
 	}
-	if i.machine.BootMode == fleet.BootLegacy {
+	if i.Machine.BootMode == fleet.BootLegacy {
 		flags.BIOSBootType = types.BIOSBootTypeLegacy
 	}
 	return set(types.BootOptionParamSelector_BootFlags, flags.Pack())
@@ -88,7 +95,7 @@ func (i *ipmiBMC) overrideBoot(ctx context.Context) error {
 func (i *ipmiBMC) verifyOverride(ctx context.Context) error {
 	var r chassis.GetSystemBootOptionsParamResponse
 	request := &chassis.GetSystemBootOptionsParamRequest{ParamSelector: types.BootOptionParamSelector_BootFlags}
-	if err := i.ask(ctx, request, &r); err != nil {
+	if err := i.Ask(ctx, request, &r); err != nil {
 		return errUnverifiedOverride(err)
 	}
 	var flags types.BootOptionParam_BootFlags

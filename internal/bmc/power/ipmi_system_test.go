@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,12 +18,15 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/ipmisim"
 )
 
 // ipmitool runs ipmitool against the BMC of a machine, and returns its lines.
-func ipmitool(t *testing.T, m Machine, suite uint8, command string) []string {
+func ipmitool(t *testing.T, m bmc.Machine, suite uint8, command string) []string {
 	t.Helper()
 	login := fmt.Sprintf("-I lanplus -C %d -H %s -p %d -U admin -P secret ", suite, m.BMC.Address, m.BMC.Port)
 	cmd := exec.CommandContext(t.Context(), "ipmitool", strings.Fields(login+command)...)
@@ -36,7 +40,7 @@ func ipmitool(t *testing.T, m Machine, suite uint8, command string) []string {
 }
 
 // newOpenIPMI starts ipmi_sim, and returns its machine, and where the machine's serial port is connected.
-func newOpenIPMI(t *testing.T) (Machine, net.Listener) {
+func newOpenIPMI(t *testing.T) (bmc.Machine, net.Listener) {
 	t.Helper()
 	serial, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -49,12 +53,12 @@ func newOpenIPMI(t *testing.T) (Machine, net.Listener) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Close() })
-	bmc := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: []byte("secret")}
-	return Machine{Node: "n1", BMC: bmc}, serial
+	login := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: []byte("secret")}
+	return bmc.Machine{Node: "n1", BMC: login}, serial
 }
 
 func TestIPMISendsWhatIPMIToolSends(t *testing.T) {
-	eachIPMI(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+	bmctest.EachIPMI(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 		for mode, options := range map[fleet.BootMode]string{fleet.BootUEFI: " options=efiboot", fleet.BootLegacy: ""} {
 			script := filepath.Join(t.TempDir(), "script")
 			if err := os.WriteFile(script, []byte("chassis bootdev pxe"+options+"\npower on\npower off\n"), 0o600); err != nil {
@@ -90,7 +94,7 @@ func TestSensorsOfOpenIPMIAreThoseThatIPMIToolShows(t *testing.T) {
 		t.Errorf("got %q, and from ipmitool %q; %q, %q", got, want, found.Error, found.Warnings)
 	}
 	events := ipmitool(t, m, 3, "-c sel elist last 3") // ID, date, time, sensor, event, direction
-	same := func(e Event, line string) bool {
+	same := func(e sensors.Event, line string) bool {
 		f := strings.Split(line, ",")
 		return strings.Contains(strings.ReplaceAll(e.Message, " - ", " "), strings.TrimSpace(f[4])) &&
 			strings.Contains(e.Message, "Fan2") == strings.Contains(f[3], "Fan2") &&
@@ -119,7 +123,7 @@ func TestOperatorSwitchesMachinesOfOpenIPMI(t *testing.T) {
 
 func TestConsoleOfOpenIPMI(t *testing.T) {
 	m, serial := newOpenIPMI(t)
-	first := mustOpenSOL(t, m, ConsoleOptions{})
+	first := mustOpenConsole(t, m, bmc.ConsoleOptions{})
 	port, err := serial.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -128,23 +132,23 @@ func TestConsoleOfOpenIPMI(t *testing.T) {
 	if _, err := io.WriteString(port, "login: "); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, first, "login: ")
+	bmctest.Expect(t, first, "login: ")
 	for _, key := range []string{"r", "o", "ot\r"} {
 		if _, err := io.WriteString(first, key); err != nil {
 			t.Fatal(err)
 		}
 	}
-	expect(t, port, "root\r")
-	if _, err := openConsole(t, m, ConsoleOptions{}); !errors.Is(err, fleet.ErrInUse) {
+	bmctest.Expect(t, port, "root\r")
+	if _, err := openConsole(t, m, bmc.ConsoleOptions{}); !errors.Is(err, fleet.ErrInUse) {
 		t.Errorf("a second session: %v, want ErrInUse", err)
 	}
-	second := mustOpenSOL(t, m, stealing)
+	second := mustOpenConsole(t, m, bmc.ConsoleOptions{TakeOver: func(netip.AddrPort) bool { return true }})
 	_ = first.Close()
-	if _, err := openConsole(t, m, ConsoleOptions{}); !errors.Is(err, fleet.ErrInUse) {
+	if _, err := openConsole(t, m, bmc.ConsoleOptions{}); !errors.Is(err, fleet.ErrInUse) {
 		t.Errorf("after the session was closed that had lost the console: %v, want ErrInUse", err)
 	}
 	_ = second.Close()
-	mustOpenSOL(t, m, ConsoleOptions{})
+	mustOpenConsole(t, m, bmc.ConsoleOptions{})
 }
 
 func TestLampOfOpenIPMIIsSwitchedAsByIPMITool(t *testing.T) {
@@ -154,7 +158,7 @@ func TestLampOfOpenIPMIIsSwitchedAsByIPMITool(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Close() })
-	m := Machine{BMC: fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: []byte("secret")}}
+	m := bmc.Machine{BMC: fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: []byte("secret")}}
 	if got := do(t, m, Identify); got != (Result{State: StateLampOn}) || b.Lamp() != "255 1" {
 		t.Errorf("on: got %+v, and the lamp is %q, want 255 1", got, b.Lamp())
 	}

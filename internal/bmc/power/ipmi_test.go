@@ -1,68 +1,23 @@
 package power
 
 import (
-	"net"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	reference "github.com/bougou/go-ipmi/pkg/bmc"
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
-	"github.com/samara-hpc/samara/test/fakes/personality"
 )
 
 type (
 	nextCodes = map[string][]types.CompletionCode
 	allCodes  = map[string]types.CompletionCode
 )
-
-// newIPMI starts the BMC of a vendor, and returns it with its machine.
-func newIPMI(t *testing.T, p personality.Name) (*ipmi.Server, Machine) {
-	t.Helper()
-	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := ipmi.StartAs(conn, p)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(b.Close)
-	bmc := fleet.BMC{Address: b.Address.Addr(), Port: int(b.Address.Port()), User: "admin", Password: []byte("secret")}
-	return b, Machine{Node: "n1", BMC: bmc}
-}
-
-type ipmiTest = func(t *testing.T, b *ipmi.Server, m Machine)
-
-// eachIPMI runs a test with the BMC of each vendor, by IPMI 2.0.
-func eachIPMI(t *testing.T, test ipmiTest) { eachDriver(t, test, fleet.BMCLANPlus) }
-
-// eachVersion runs a test with the BMC of each vendor, by each version of IPMI that it has.
-func eachVersion(t *testing.T, test ipmiTest) { eachDriver(t, test, fleet.BMCLANPlus, fleet.BMCLAN) }
-
-// eachDriver runs the tests all at once, since they mostly wait for timers.
-func eachDriver(t *testing.T, test ipmiTest, drivers ...string) {
-	var tests sync.WaitGroup
-	for _, p := range personality.All() {
-		for _, driver := range drivers {
-			if driver == fleet.BMCLAN && ipmi.ModelOf(p).OpenBMC {
-				continue
-			}
-			tests.Go(func() {
-				t.Run(string(p)+"/"+driver, func(t *testing.T) {
-					b, m := newIPMI(t, p)
-					m.BMC.Driver = driver
-					test(t, b, m)
-				})
-			})
-		}
-	}
-	tests.Wait()
-}
 
 // writes returns the requests since the last call that change something in the machine or the BMC.
 func writes(b *ipmi.Server) []string {
@@ -79,7 +34,7 @@ const (
 )
 
 func TestIPMISendsWhatEachActionNeeds(t *testing.T) {
-	eachVersion(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+	bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 		for _, step := range []struct {
 			a     Action
 			mode  fleet.BootMode
@@ -107,12 +62,12 @@ func TestIPMISendsWhatEachActionNeeds(t *testing.T) {
 }
 
 func TestIPMICyclesAMachineThatHasJustGoneOff(t *testing.T) {
-	eachVersion(t, func(t *testing.T, _ *ipmi.Server, m Machine) {
-		i, err := openIPMI(t.Context(), m)
+	bmctest.EachVersion(t, func(t *testing.T, _ *ipmi.Server, m bmc.Machine) {
+		i, err := NewSwitch("").connect(t.Context(), m, Cycle)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer i.close()
+		defer i.Close()
 		err = i.act(t.Context(), Cycle, true)
 		if state, _ := i.state(t.Context()); err != nil || state != StateOn {
 			t.Errorf("the machine is %s, want on; %v", state, err)
@@ -121,7 +76,7 @@ func TestIPMICyclesAMachineThatHasJustGoneOff(t *testing.T) {
 }
 
 func TestIPMISwitchesOffAndOnWithoutAPowerCycle(t *testing.T) {
-	eachVersion(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+	bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 		do(t, m, On)
 		b.Requests()
 		b.SetFaults(ipmi.Faults{Codes: nextCodes{"Chassis Control": {types.CodeRequestDataFieldInvalid}}})
@@ -159,7 +114,7 @@ func TestIPMIOvercomesFaults(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			eachVersion(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+			bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 				b.SetFaults(c.faults)
 				if got := do(t, m, On); got != (Result{Node: "n1", State: StateOn}) {
 					t.Errorf("got %+v, want on", got)
@@ -173,7 +128,7 @@ func TestIPMIOvercomesFaults(t *testing.T) {
 }
 
 func TestIPMIUsesThePrivilegeThatTheUserHas(t *testing.T) {
-	eachVersion(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+	bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 		for _, step := range []struct {
 			level reference.PrivilegeLevel
 			a     Action
@@ -198,10 +153,10 @@ func TestIPMIUsesThePrivilegeThatTheUserHas(t *testing.T) {
 }
 
 func TestIPMITriesAWrongPasswordOnce(t *testing.T) {
-	eachVersion(t, func(t *testing.T, b *ipmi.Server, good Machine) {
+	bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, good bmc.Machine) {
 		password, user := good, good
 		password.BMC.Password, user.BMC.User = []byte("wrong"), "nobody"
-		for what, m := range map[string]Machine{"password": password, "user": user} {
+		for what, m := range map[string]bmc.Machine{"password": password, "user": user} {
 			before := b.Logins()
 			if got := do(t, m, Status); !strings.Contains(got.Error, "--bmc-password") || b.Logins() > before+1 {
 				t.Errorf("a wrong %s: %+v after %d logins, want it rejected at the first", what, got, b.Logins()-before)
@@ -213,29 +168,29 @@ func TestIPMITriesAWrongPasswordOnce(t *testing.T) {
 func TestIPMIErrorsDoNotBlameThePassword(t *testing.T) {
 	const illegal = types.RmcpStatusCodeIllegalParameter
 	for what, c := range map[string]struct {
-		change func(*ipmi.Server, *Machine)
+		change func(*ipmi.Server, *bmc.Machine)
 		want   string
 	}{
-		"only weak cipher suites": {func(b *ipmi.Server, _ *Machine) {
+		"only weak cipher suites": {func(b *ipmi.Server, _ *bmc.Machine) {
 			b.BMC.SetCipherSuites([]types.CipherSuiteID{types.CipherSuiteID1})
 		}, "enable cipher suite 17 or 3 in the BMC"},
-		"another status in RAKP 2": {func(b *ipmi.Server, _ *Machine) {
+		"another status in RAKP 2": {func(b *ipmi.Server, _ *bmc.Machine) {
 			b.SetFaults(ipmi.Faults{Logins: []types.RmcpStatusCode{illegal, illegal}})
 		}, "status 0x12"},
-		"a refused command": {func(b *ipmi.Server, _ *Machine) {
+		"a refused command": {func(b *ipmi.Server, _ *bmc.Machine) {
 			b.SetFaults(ipmi.Faults{Always: allCodes{"Get Chassis Status": types.CodeInvalidCommand}})
 		}, "refuses Get Chassis Status with code 0xc1"},
-		"IPMI switched off": {func(b *ipmi.Server, _ *Machine) { b.Close() }, "that IPMI over LAN is enabled"},
-		"no IPMI 2.0": {func(b *ipmi.Server, _ *Machine) {
+		"IPMI switched off": {func(b *ipmi.Server, _ *bmc.Machine) { b.Close() }, "that IPMI over LAN is enabled"},
+		"no IPMI 2.0": {func(b *ipmi.Server, _ *bmc.Machine) {
 			b.SetFaults(ipmi.Faults{Only15: true})
 		}, "has no IPMI 2.0; samara node set n1 --bmc-driver lan"},
-		"no IPMI 1.5": {func(b *ipmi.Server, m *Machine) {
+		"no IPMI 1.5": {func(b *ipmi.Server, m *bmc.Machine) {
 			reference.WithV15Disabled()(b.BMC)
 			m.BMC.Driver = fleet.BMCLAN
 		}, "samara node set n1 --bmc-driver lanplus"},
 	} {
 		t.Run(what, func(t *testing.T) {
-			eachIPMI(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+			bmctest.EachIPMI(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 				c.change(b, &m)
 				if got := do(t, m, Status); !strings.Contains(got.Error, c.want) || strings.Contains(got.Error, "password") {
 					t.Errorf("got %+v, want an error with %q", got, c.want)

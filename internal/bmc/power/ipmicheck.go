@@ -13,6 +13,8 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/console"
+	"github.com/samara-hpc/samara/internal/bmc/ipmi"
 )
 
 // makers are those that go-ipmi does not name, by their IANA enterprise numbers.
@@ -21,22 +23,22 @@ var makers = map[uint32]string{5703: "NVIDIA", 19046: "Lenovo", 20974: "AMI", 47
 // check implements checker. IPMI cannot list the actions that a BMC has, so all of them count.
 func (i *ipmiBMC) check(ctx context.Context, c *Check) error {
 	var device app.GetDeviceIDResponse
-	if err := i.askUntilDone(ctx, &app.GetDeviceIDRequest{}, &device); err != nil {
+	if err := i.AskUntilDone(ctx, &app.GetDeviceIDRequest{}, &device); err != nil {
 		return err
 	}
 	c.BMC = fmt.Sprintf("%s, firmware %d.%02d, as %s",
-		makerOf(device.ManufacturerID), device.MajorFirmwareRevision, device.MinorFirmwareRevision, i.role())
-	if i.privilege < types.PrivilegeLevelOperator {
+		makerOf(device.ManufacturerID), device.MajorFirmwareRevision, device.MinorFirmwareRevision, i.Role())
+	if i.Privilege < types.PrivilegeLevelOperator {
 		c.Problems = append(c.Problems,
 			"the user is read-only, and cannot switch the machine; make it operator or administrator in the BMC")
 	} else if err := i.checkActions(ctx, c); err != nil {
 		return err
 	}
-	if i.machine.BMC.Driver == fleet.BMCLAN {
-		c.Warnings = append(c.Warnings, CheckConsole(i.machine).Error())
+	if i.Machine.BMC.Driver == fleet.BMCLAN {
+		c.Warnings = append(c.Warnings, console.Check(i.Machine).Error())
 		return nil
 	}
-	c.BMC += fmt.Sprintf(", cipher suite %d", i.suite)
+	c.BMC += fmt.Sprintf(", cipher suite %d", i.Suite)
 	if err := i.checkSOL(ctx); err != nil {
 		return err
 	}
@@ -57,19 +59,19 @@ func (i *ipmiBMC) checkActions(ctx context.Context, c *Check) error {
 	for a, control := range chassisControls {
 		c.Actions[a] = control.name
 	}
-	if i.privilege == types.PrivilegeLevelOperator {
+	if i.Privilege == types.PrivilegeLevelOperator {
 		c.Warnings = append(c.Warnings, "the user is operator: the BMC may not let it take the console from another user")
 	}
 	c.Boot = "PXE once, UEFI"
-	switch i.machine.BootMode {
+	switch i.Machine.BootMode {
 	case fleet.BootLegacy:
 		c.Boot = "PXE once, legacy BIOS"
 	case "":
 		c.Boot += " (no boot seen yet)"
 	}
 	request := &chassis.GetSystemBootOptionsParamRequest{ParamSelector: types.BootOptionParamSelector_BootFlags}
-	err := i.ask(ctx, request, &client.CommandRawResponse{})
-	if !isRefusal(err) {
+	err := i.Ask(ctx, request, &client.CommandRawResponse{})
+	if !ipmi.IsRefusal(err) {
 		return err
 	}
 	c.Warnings = append(c.Warnings,
@@ -85,8 +87,8 @@ func (i *ipmiBMC) checkSOL(ctx context.Context) error {
 		if lost != nil {
 			return false
 		}
-		err := i.ask(ctx, request, response)
-		if !isRefusal(err) {
+		err := i.Ask(ctx, request, response)
+		if !ipmi.IsRefusal(err) {
 			lost = err
 		}
 		return err == nil
@@ -102,8 +104,8 @@ func (i *ipmiBMC) checkSOL(ctx context.Context) error {
 	if enabled, ok := parameter(types.SOLConfigParamSelector_SOLEnable, 1); ok && enabled == 0 {
 		return errors.New("its BMC has Serial over LAN disabled; enable it in the BMC")
 	}
-	if needed, ok := parameter(types.SOLConfigParamSelector_SOLAuthentication, 0xf); ok && needed > byte(i.privilege) {
-		return fmt.Errorf("the user is %s, and Serial over LAN needs a higher privilege; change either in the BMC", i.role())
+	if needed, ok := parameter(types.SOLConfigParamSelector_SOLAuthentication, 0xf); ok && needed > byte(i.Privilege) {
+		return fmt.Errorf("the user is %s, and Serial over LAN needs a higher privilege; change either in the BMC", i.Role())
 	}
 	var session app.GetSessionInfoResponse
 	var access app.GetUserPayloadAccessResponse

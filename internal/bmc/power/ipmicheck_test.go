@@ -10,17 +10,19 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 )
 
-func checkByIPMI(t *testing.T, m Machine) Check {
-	return NewSwitch("").Check(t.Context(), []Machine{m}, nil)[0]
+func checkByIPMI(t *testing.T, m bmc.Machine) Check {
+	return NewSwitch("").Check(t.Context(), []bmc.Machine{m}, nil)[0]
 }
 
 func TestCheckByIPMISaysWhatItWouldUse(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		b, m := newIPMI(t, p)
+		b, m := bmctest.NewIPMI(t, p)
 		m.BootMode = fleet.BootLegacy
 		maker := map[personality.Name]string{
 			personality.IDRAC: "Dell", personality.ILO: "HPE", personality.XCC: "Lenovo", personality.DGX: "NVIDIA",
@@ -50,7 +52,7 @@ func TestCheckByIPMIFindsWhatWouldFail(t *testing.T) {
 	as := func(level reference.PrivilegeLevel, console byte) func(*ipmi.Server) {
 		return func(b *ipmi.Server) {
 			b.SetPrivilege(level)
-			setSOLParameter(t, b, 2, console)
+			bmctest.SetSOLParameter(t, b, 2, console)
 		}
 	}
 	refuses := func(command string) func(*ipmi.Server) {
@@ -66,20 +68,20 @@ func TestCheckByIPMIFindsWhatWouldFail(t *testing.T) {
 		"no boot options":            {refuses("Get System Boot Options"), "", "put the network first"},
 		"hidden settings of console": {refuses(types.CommandGetSOLConfigParam.Name), "", ""},
 		"no console": {func(b *ipmi.Server) {
-			setSOLParameter(t, b, 1, 0)
+			bmctest.SetSOLParameter(t, b, 1, 0)
 		}, "Serial over LAN disabled; enable it", ""},
 		"no console for the user": {func(b *ipmi.Server) {
 			_ = b.BMC.Users.Update(2, func(u *reference.User) error { u.SetPayloadAccess(1, false, 2, 0); return nil })
 		}, "disabled for the user", ""},
 	} {
 		t.Run(what, func(t *testing.T) {
-			eachIPMI(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+			bmctest.EachIPMI(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 				c.change(b)
 				got := checkByIPMI(t, m)
 				if !hasOnly(got.Problems, c.problem) || !hasOnly(got.Warnings, c.warning) {
 					t.Errorf("got %+v, want the problem %q and the warning %q", got, c.problem, c.warning)
 				}
-				console, err := openConsole(t, m, ConsoleOptions{})
+				console, err := openConsole(t, m, bmc.ConsoleOptions{})
 				if (err == nil) != (got.Console != "") {
 					t.Errorf("the check names the console %q, and opening it gives %v", got.Console, err)
 				}
@@ -94,21 +96,13 @@ func TestCheckByIPMIFindsWhatWouldFail(t *testing.T) {
 	}
 }
 
-// setSOLParameter sets a configuration parameter of Serial over LAN in a BMC.
-func setSOLParameter(t *testing.T, b *ipmi.Server, selector, value byte) {
-	t.Helper()
-	if code := b.BMC.SOL.Config().SetParam(selector, []byte{value}); code != types.CodeOK {
-		t.Errorf("set SOL parameter %d to %d: %v", selector, value, code)
-	}
-}
-
 // hasOnly reports whether there is one text, with some words in it; without words, whether there is none.
 func hasOnly(texts []string, words string) bool {
 	return len(texts) == min(len(words), 1) && strings.Contains(strings.Join(texts, ""), words)
 }
 
 func TestCheckByIPMI15NamesNoConsole(t *testing.T) {
-	eachDriver(t, func(t *testing.T, _ *ipmi.Server, m Machine) {
+	bmctest.EachDriver(t, func(t *testing.T, _ *ipmi.Server, m bmc.Machine) {
 		got := checkByIPMI(t, m)
 		if got.Console != "" || len(got.Problems) > 0 || !hasOnly(got.Warnings, "--bmc-driver lanplus") ||
 			got.Boot != "PXE once, UEFI (no boot seen yet)" {

@@ -9,16 +9,19 @@ import (
 
 	"github.com/bougou/go-ipmi/pkg/types"
 
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 )
 
-func sensorsByIPMI(t *testing.T, m Machine, events int) Sensors {
-	return NewSwitch("").Sensors(t.Context(), []Machine{m}, events, nil)[0]
+func sensorsByIPMI(t *testing.T, m bmc.Machine, events int) sensors.Sensors {
+	return NewSwitch("").Sensors(t.Context(), []bmc.Machine{m}, events, nil)[0]
 }
 
 // readingLines returns readings as sorted lines.
-func readingLines(readings []Reading) (lines []string) {
+func readingLines(readings []sensors.Reading) (lines []string) {
 	for _, r := range readings {
 		lines = append(lines, strings.TrimSpace(fmt.Sprintf("%s %s %g %s %s", r.Kind, r.Name, *r.Value, r.Unit, r.Health)))
 	}
@@ -34,7 +37,7 @@ func TestSensorsByIPMI(t *testing.T) {
 		"a BMC that has no time": {"Get SDR": {types.CodeNodeBusy}, "Get Sensor Reading": {types.CodeNodeBusy}},
 	} {
 		t.Run(what, func(t *testing.T) {
-			eachVersion(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+			bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 				b.SetFaults(ipmi.Faults{Codes: codes})
 				want := []string{
 					"fan Fan1 8400 RPM ok",
@@ -52,13 +55,13 @@ func TestSensorsByIPMI(t *testing.T) {
 					t.Errorf("got %q, want %q; %q, %q", lines, want, got.Error, got.Warnings)
 				}
 				at := ipmi.Events()[1].Time
-				events := []Event{
+				events := []sensors.Event{
 					{Message: "Event Logging Disabled sensor 114: Log Area Reset/Cleared"},
-					{Time: at, Severity: HealthCritical, Message: "Fan2: Lower Critical - going low"},
+					{Time: at, Severity: sensors.HealthCritical, Message: "Fan2: Lower Critical - going low"},
 					{Time: at.Add(time.Minute), Message: "Fan2: Lower Critical - going low (deasserted)"},
 					{
 						Time:     at.Add(time.Hour),
-						Severity: HealthCritical,
+						Severity: sensors.HealthCritical,
 						Message:  "Memory sensor 83: Uncorrectable ECC / other uncorrectable memory error",
 					},
 				}
@@ -80,7 +83,7 @@ func TestSensorsByIPMIAreReadAsFarAsTheBMCHasThem(t *testing.T) {
 		"Get Sensor Reading":     {1, 2, "cannot read the sensors Inlet Temp, CPU1 Temp"},
 		"Get SEL Info":           {6, 0, "cannot read the event log"},
 	} {
-		b, m := newIPMI(t, personality.XCC)
+		b, m := bmctest.NewIPMI(t, personality.XCC)
 		b.SetFaults(ipmi.Faults{Always: allCodes{command: types.CodeInvalidCommand}})
 		got := sensorsByIPMI(t, m, 2)
 		if len(got.Readings) != c.readings || len(got.Events) != c.events || !hasOnly(got.Warnings, c.warning) ||
@@ -103,14 +106,14 @@ func TestTheEndOfALongEventLogIsFound(t *testing.T) {
 		"short":            {3, func(i int) int { return 1 + i }, 3},
 		"empty":            {0, nil, 0},
 	} {
-		b, m := newIPMI(t, personality.OpenBMC)
+		b, m := bmctest.NewIPMI(t, personality.OpenBMC)
 		var log []ipmi.Event
 		for i := range c.length {
 			log = append(log, ipmi.Event{ID: uint16(c.id(i)), Time: time.Unix(int64(1e9+i), 0), Type: 4, Class: 1})
 		}
 		b.SetEvents(log)
 		got := sensorsByIPMI(t, m, 5)
-		same := func(e Event, want ipmi.Event) bool { return e.Time.Equal(want.Time) }
+		same := func(e sensors.Event, want ipmi.Event) bool { return e.Time.Equal(want.Time) }
 		if want := log[max(len(log)-5, 0):]; !slices.EqualFunc(got.Events, want, same) || got.Error != "" {
 			t.Errorf("%s: got %+v, want %+v; %s", what, got.Events, want, got.Error)
 		}
@@ -118,20 +121,4 @@ func TestTheEndOfALongEventLogIsFound(t *testing.T) {
 			t.Errorf("%s: %d records were read, want at most %d", what, n, c.requests)
 		}
 	}
-}
-
-// No record of a BMC may stop a controller.
-func FuzzIPMIRecords(f *testing.F) {
-	f.Add(ipmi.Model{}.Sensors()[0].Record(1))
-	f.Add(ipmi.Events()[1].Record())
-	f.Add(append([]byte{1, 0, 0xc1}, make([]byte, 13)...))
-	f.Fuzz(func(t *testing.T, data []byte) {
-		names := map[sensorID]string{}
-		if full, _ := parseSDR(data, names); full != nil {
-			kindOf(full)
-		}
-		if record, err := types.ParseSEL(data); err == nil && eventOf(record, names).Message == "" {
-			t.Errorf("the event % x has no message", data)
-		}
-	})
 }

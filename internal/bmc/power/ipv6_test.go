@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
@@ -24,11 +26,11 @@ func listen6(t *testing.T) net.Listener {
 }
 
 // newRedfish6 starts a BMC at ::1, of a machine that boots over IPv6.
-func newRedfish6(t *testing.T, p personality.Name) (*redfish.Server, Machine) {
+func newRedfish6(t *testing.T, p personality.Name) (*redfish.Server, bmc.Machine) {
 	t.Helper()
 	r := redfish.StartAs(listen6(t), p, nil)
 	t.Cleanup(r.Close)
-	m := machineOf(t, r)
+	m := bmctest.MachineOf(t, r)
 	m.BMC.Address, m.Subnet, m.BootMode = netip.IPv6Loopback(), netip.MustParsePrefix("fd77::/64"), fleet.BootUEFI
 	return r, m
 }
@@ -46,7 +48,7 @@ func TestRedfishOverIPv6(t *testing.T) {
 	}
 	t.Cleanup(s.Close)
 	r.Protocol("IPMI")["ProtocolEnabled"] = false
-	expectLogin(t, mustOpenConsole(t, m, ConsoleOptions{HostKeys: t.TempDir()}))
+	bmctest.ExpectLogin(t, mustOpenConsole(t, m, bmc.ConsoleOptions{HostKeys: t.TempDir()}))
 	m.BMC.Certificate = ""
 	if got := do(t, m, Certificate); got.Certificate != r.Fingerprint() {
 		t.Errorf("certificate: %+v, want %s", got, r.Fingerprint())
@@ -93,15 +95,16 @@ func TestIPMIOverIPv6(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.Close)
-	bmc := fleet.BMC{Address: b.Address.Addr(), Port: int(b.Address.Port()), User: "admin", Password: []byte("secret")}
-	m := Machine{Node: "n1", BMC: bmc}
+	login := fleet.BMC{Address: b.Address.Addr(), Port: int(b.Address.Port()), User: "admin", Password: []byte("secret")}
+	m := bmc.Machine{Node: "n1", BMC: login}
 	if got := do(t, m, On); got != (Result{Node: "n1", State: StateOn}) {
 		t.Errorf("on: %+v", got)
 	}
-	c := mustOpenConsole(t, m, ConsoleOptions{})
+	c := mustOpenConsole(t, m, bmc.ConsoleOptions{})
 	b.Print("login: ")
-	expect(t, c, "login: ")
-	if _, err := openConsole(t, m, ConsoleOptions{}); err == nil || !strings.Contains(err.Error(), "by another program") {
+	bmctest.Expect(t, c, "login: ")
+	if _, err := openConsole(t, m, bmc.ConsoleOptions{}); err == nil ||
+		!strings.Contains(err.Error(), "by another program") {
 		t.Errorf("a second console: %v; want an error that names no part of an address", err)
 	}
 }
@@ -112,8 +115,8 @@ func TestOnlyASiteProgramGetsALinkLocalAddress(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "pdu"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	m := Machine{Node: "n1", BMC: fleet.BMC{Address: netip.MustParseAddr("fe80::7"), Template: "pdu"}}
-	if got := NewSwitch(dir).Do(t.Context(), []Machine{m}, Status, nil)[0]; got.State != StateOn {
+	m := bmc.Machine{Node: "n1", BMC: fleet.BMC{Address: netip.MustParseAddr("fe80::7"), Template: "pdu"}}
+	if got := NewSwitch(dir).Do(t.Context(), []bmc.Machine{m}, Status, nil)[0]; got.State != StateOn {
 		t.Errorf("with a program: %+v", got)
 	}
 	m.BMC.Template = ""

@@ -11,22 +11,25 @@ import (
 
 	"github.com/bougou/go-ipmi/pkg/command/chassis"
 
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/ipmi"
+	"github.com/samara-hpc/samara/internal/bmc/redfish"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-// A lamp is a bmc that can switch its machine's identification lamp.
+// A lamp is a connection that can switch its machine's identification lamp.
 type lamp interface {
 	setLamp(ctx context.Context, on bool) error
 }
 
 // identify switches the lamp of a machine on or off, and returns its state.
-func identify(ctx context.Context, m Machine, c bmc, on bool) (State, error) {
+func identify(ctx context.Context, m bmc.Machine, c connection, on bool) (State, error) {
 	l, ok := c.(lamp)
 	if !ok {
-		return "", errorf("its lamp needs a BMC with IPMI or Redfish, and not a program or Wake-on-LAN; "+
-			"see its BMC's settings: samara node show %s", m.name())
+		return "", bmc.Errorf("its lamp needs a BMC with IPMI or Redfish, and not a program or Wake-on-LAN; "+
+			"see its BMC's settings: samara node show %s", m.Name())
 	}
-	if _, err := retryWhileBusy(ctx, func() (any, error) { return nil, l.setLamp(ctx, on) }); err != nil {
+	if _, err := bmc.RetryWhileBusy(ctx, func() (any, error) { return nil, l.setLamp(ctx, on) }); err != nil {
 		return "", err
 	}
 	if on {
@@ -47,18 +50,18 @@ func (t *timedIdentify) Pack() []byte { return []byte{t.IdentifyInterval} }
 func (i *ipmiBMC) setLamp(ctx context.Context, on bool) error {
 	var response chassis.ChassisIdentifyResponse
 	if !on {
-		return i.ask(ctx, &timedIdentify{}, &response) // for 0 seconds
+		return i.Ask(ctx, &timedIdentify{}, &response) // for 0 seconds
 	}
 	// The interval is for BMCs that ignore the second byte: 0 would switch their lamp off.
 	request := chassis.ChassisIdentifyRequest{IdentifyInterval: maxIdentifyInterval, ForceIdentifyOn: true}
-	err := i.ask(ctx, &request, &response)
-	if !isRefusal(err) || errors.Is(err, errBusy) { // no completion code is specified for a BMC without that byte
+	err := i.Ask(ctx, &request, &response)
+	if !ipmi.IsRefusal(err) || errors.Is(err, bmc.ErrBusy) { // no completion code is specified for a BMC without that byte
 		return err
 	}
-	if err := i.ask(ctx, &timedIdentify{request}, &response); err != nil {
+	if err := i.Ask(ctx, &timedIdentify{request}, &response); err != nil {
 		return err
 	}
-	i.lampErr = errorf("its BMC cannot keep the lamp on, so it goes off after %d seconds", maxIdentifyInterval)
+	i.lampErr = bmc.Errorf("its BMC cannot keep the lamp on, so it goes off after %d seconds", maxIdentifyInterval)
 	return nil
 }
 
@@ -70,8 +73,8 @@ type indicator struct {
 	ETag   string          `json:"@odata.etag"`
 }
 
-func (r *redfishBMC) readIndicator(ctx context.Context, at link) (i indicator, _ error) {
-	etag, err := r.getWithETag(ctx, at.Path, &i)
+func (r *redfishBMC) readIndicator(ctx context.Context, at redfish.Link) (i indicator, _ error) {
+	etag, err := r.GetWithETag(ctx, at.Path, &i)
 	i.ETag = cmp.Or(i.ETag, etag)
 	return i, err
 }
@@ -79,7 +82,7 @@ func (r *redfishBMC) readIndicator(ctx context.Context, at link) (i indicator, _
 // ledValues returns the values of IndicatorLED by which a lamp is on or off, the best first. BMCs take only some of
 // them. The lamp of a Dell is lit all the time, and blinks to identify the machine.
 func (r *redfishBMC) ledValues(on bool) []string {
-	if r.vendor() == dell {
+	if r.Vendor() == redfish.Dell {
 		return map[bool][]string{true: {"Blinking"}, false: {"Off", "Lit"}}[on]
 	}
 	return map[bool][]string{true: {"Blinking", "Lit"}, false: {"Off"}}[on]
@@ -87,9 +90,9 @@ func (r *redfishBMC) ledValues(on bool) []string {
 
 // lampPlaces returns the resources that may have the machine's lamp. The system is first, since several hosts may share
 // a chassis.
-func (r *redfishBMC) lampPlaces() []link {
-	enclosures := r.system.Links.Chassis
-	return append([]link{r.system.link}, enclosures[:min(1, len(enclosures))]...)
+func (r *redfishBMC) lampPlaces() []redfish.Link {
+	enclosures := r.System.Links.Chassis
+	return append([]redfish.Link{r.System.Link}, enclosures[:min(1, len(enclosures))]...)
 }
 
 // setLamp tries each property that the BMC has, until the lamp is as wanted. Some BMCs show a property in both places,
@@ -110,24 +113,24 @@ func (r *redfishBMC) setLamp(ctx context.Context, on bool) error {
 		}
 		for _, change := range changes {
 			err := r.changeLamp(ctx, at, change, on)
-			if err == nil || errors.Is(err, errBusy) {
+			if err == nil || errors.Is(err, bmc.ErrBusy) {
 				return err
 			}
 			failed = cmp.Or(failed, err)
 		}
 	}
-	m := r.machine
-	return errorf("%s does not switch the lamp (%w); check that its user may configure the machine, or use IPMI: "+
-		"samara node set %s --bmc-driver lanplus", m.itsBMC(), cmp.Or(failed, errors.New("it shows none")), m.name())
+	m := r.Machine
+	return bmc.Errorf("%s does not switch the lamp (%w); check that its user may configure the machine, or use IPMI: "+
+		"samara node set %s --bmc-driver lanplus", m.ItsBMC(), cmp.Or(failed, errors.New("it shows none")), m.Name())
 }
 
 // changeLamp sends one change, and reads the lamp back, since a BMC may answer 200 for a property that it ignores.
-func (r *redfishBMC) changeLamp(ctx context.Context, at link, change map[string]any, on bool) error {
+func (r *redfishBMC) changeLamp(ctx context.Context, at redfish.Link, change map[string]any, on bool) error {
 	before, err := r.readIndicator(ctx, at) // an earlier change may have altered the ETag
 	if err != nil {
 		return err
 	}
-	if err := r.patch(ctx, at.Path, before.ETag, change); err != nil {
+	if err := r.Patch(ctx, at.Path, before.ETag, change); err != nil {
 		return err
 	}
 	for try := 0; ; try++ {
@@ -150,7 +153,7 @@ func (r *redfishBMC) isLampOn(ctx context.Context) (bool, error) {
 		if err != nil && !found {
 			return false, err
 		}
-		if string(i.Active) == "true" || slices.Contains(r.ledValues(true), textOf(i.LED)) {
+		if string(i.Active) == "true" || slices.Contains(r.ledValues(true), redfish.TextOf(i.LED)) {
 			return true, nil
 		}
 		found = i.Active != nil || i.LED != nil

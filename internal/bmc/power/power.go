@@ -6,20 +6,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/netif"
-	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/ipmi"
+	"github.com/samara-hpc/samara/internal/bmc/redfish"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -61,28 +59,6 @@ const (
 	StateLampOff State = "lamp-off"
 )
 
-// A Machine is a node with what is needed to reach its BMC.
-type Machine struct {
-	Node    string
-	BMC     fleet.BMC
-	MACs    []fleet.MAC  // of its interfaces: a BMC that knows others belongs to another machine
-	Subnet  netip.Prefix // the network that it boots on
-	BootURL string       // of a network boot program, if DHCP names none: firmware loads it by UEFI HTTP boot
-
-	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
-	BootMode fleet.BootMode
-
-	// Veto, unless it is nil, is called right before each request that switches the machine. Time passes while a
-	// request waits for its turn and its BMC. If Veto returns an error, the request is not sent.
-	Veto func() error
-	// OnlyIfOn makes Cycle and Reset fail with ErrFoundOff, instead of switching on a machine that is off.
-	OnlyIfOn bool
-
-	dial func(ctx context.Context, network, address string) (net.Conn, error) // replaces TCP for Redfish in tests
-}
-
-func (m Machine) bootsOverIPv6() bool { return m.Subnet.Addr().Is6() }
-
 // A Result is the state of a machine after an action, or why it is not as wanted.
 type Result struct {
 	Node  string `json:"node"`
@@ -101,26 +77,20 @@ type Result struct {
 const (
 	statusTimeout = 20 * time.Second
 	actionTimeout = 2 * time.Minute
-	pollInterval  = 2 * time.Second
 	maxRequests   = 64   // BMCs at a time that have not accepted their request yet
 	maxSwitching  = 1024 // machines at a time that have not reached their state yet; each keeps a session open
 	fewStopping   = 16   // machines that are polled four times as often while no more are going off; see await
 	maxStarts     = 3    // tries to switch on a machine that has just gone off, and whose BMC may not be ready
 )
 
-// A bmc is a connection to one BMC.
-type bmc interface {
+// A connection switches one machine by the protocol of its BMC.
+type connection interface {
 	// state returns whether the machine is on.
 	state(ctx context.Context) (State, error)
 	// act starts an action other than Status. The machine boots from the network next, if netboot is set and the BMC can.
 	act(ctx context.Context, a Action, netboot bool) error
-	close()
+	Close()
 }
-
-// errBusy means that a BMC rejects a request for now.
-var errBusy = errors.New("the BMC is busy")
-
-var busyBackoff = retry.Backoff{Base: time.Second, Max: 10 * time.Second}
 
 // A Switch turns machines on and off, a limited number at a time and each by one request at a time. Its methods may be called from any
 // goroutine.
@@ -128,27 +98,23 @@ type Switch struct {
 	// These are called, unless they are nil, when the BMC of a machine has accepted to start it, when it has accepted
 	// Off or Soft, and when an action has succeeded. asked is when the request was sent, and ctx is that of Do. The
 	// warning is about the boot override, and "" if that is set.
-	Started  func(m Machine, asked time.Time, warning string)
-	Stopping func(ctx context.Context, m Machine)
-	Finished func(ctx context.Context, m Machine, a Action, s State)
+	Started  func(m bmc.Machine, asked time.Time, warning string)
+	Stopping func(ctx context.Context, m bmc.Machine)
+	Finished func(ctx context.Context, m bmc.Machine, a Action, s State)
 
 	programs string // directory with programs for BMCs whose settings name one as template
 	status   time.Duration
 	action   time.Duration
 	poll     time.Duration // between two requests for the state of a machine that was switched
 	progress time.Duration // between two requests for the progress of a machine's firmware
-	answer   time.Duration // for each request of a long session
 
 	slots     *semaphore.Weighted // for requests that somebody waits for
 	switching *semaphore.Weighted // for machines that are being switched
 	polls     *semaphore.Weighted // for those of FollowFirmware
 	stopping  atomic.Int32        // how many machines are awaited to go off
-	mu        sync.Mutex
-	locks     map[netip.Addr]*semaphore.Weighted // by the address of the BMC
-	sessions  map[netip.Addr]*semaphore.Weighted // the same for long sessions; see inLongSession
+	locks     bmc.Locks
 
-	registries registryCache
-
+	mu              sync.Mutex
 	failedOverrides map[netip.Addr]string // see rememberOverride
 }
 
@@ -158,28 +124,35 @@ func NewSwitch(programs string) *Switch {
 		programs:  programs,
 		status:    statusTimeout,
 		action:    actionTimeout,
-		poll:      pollInterval,
+		poll:      bmc.PollInterval,
 		progress:  progressInterval,
-		answer:    answerTimeout,
 		slots:     semaphore.NewWeighted(maxRequests),
 		switching: semaphore.NewWeighted(maxSwitching),
 		polls:     semaphore.NewWeighted(maxPolls),
-		locks:     map[netip.Addr]*semaphore.Weighted{},
-		sessions:  map[netip.Addr]*semaphore.Weighted{},
 
 		failedOverrides: map[netip.Addr]string{},
+	}
+}
+
+// NewPacer returns a Pacer whose long sessions take turns with the requests of s.
+func (s *Switch) NewPacer() *redfish.Pacer {
+	return &redfish.Pacer{
+		Locks:         &s.locks,
+		LoginTimeout:  2 * s.action,     // A login may have to wait for a power command.
+		AnswerTimeout: 45 * time.Second, // A registry or an expanded collection takes a BMC many seconds.
+		Pause:         s.poll,
 	}
 }
 
 // Do performs an action on machines, and returns the results in their order. It takes one deadline at most, and
 // another one for each maxRequests BMCs that do not answer, and for each maxSwitching machines that do not reach their
 // state. It calls finished, which may be nil, with each result as soon as it is known, and with one at a time.
-func (s *Switch) Do(ctx context.Context, machines []Machine, a Action, finished func(Result)) []Result {
-	return forEach(machines, finished, func(m Machine) Result { return s.one(ctx, m, a) })
+func (s *Switch) Do(ctx context.Context, machines []bmc.Machine, a Action, finished func(Result)) []Result {
+	return forEach(machines, finished, func(m bmc.Machine) Result { return s.one(ctx, m, a) })
 }
 
 // forEach calls do for all machines at once, and returns the results in their order.
-func forEach[T any](machines []Machine, finished func(T), do func(Machine) T) []T {
+func forEach[T any](machines []bmc.Machine, finished func(T), do func(bmc.Machine) T) []T {
 	results := make([]T, len(machines))
 	var wait sync.WaitGroup
 	var mu sync.Mutex
@@ -199,8 +172,8 @@ func forEach[T any](machines []Machine, finished func(T), do func(Machine) T) []
 
 // acquire waits until a machine's BMC may be asked for an action. All queues are here, before the action's deadline
 // starts. The caller calls release when it is done. If it calls yield earlier, the next BMC is asked meanwhile.
-func (s *Switch) acquire(ctx context.Context, m Machine, a Action) (yield, release func(), err error) {
-	queues := []*semaphore.Weighted{s.lockOf(m.BMC.Address)}
+func (s *Switch) acquire(ctx context.Context, m bmc.Machine, a Action) (yield, release func(), err error) {
+	queues := []*semaphore.Weighted{s.locks.Of(m.BMC.Address)}
 	if a.switches() {
 		queues = append(queues, s.switching)
 	}
@@ -219,7 +192,7 @@ func (s *Switch) acquire(ctx context.Context, m Machine, a Action) (yield, relea
 	return yield, func() { yield(); releaseAll(queues) }, nil
 }
 
-func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
+func (s *Switch) one(ctx context.Context, m bmc.Machine, a Action) Result {
 	yield, release, err := s.acquire(ctx, m, a)
 	if err != nil {
 		return Result{Node: m.Node, Error: err.Error(), Cause: err.Error()}
@@ -233,7 +206,7 @@ func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
 	defer cancel()
 	r := Result{Node: m.Node}
 	if a == Certificate {
-		r.Certificate, err = untrustedCertificate(limited, m)
+		r.Certificate, err = redfish.UntrustedCertificate(limited, m)
 	} else {
 		r.State, r.Warning, err = s.connectAndPerform(limited, m, a, yield)
 	}
@@ -243,64 +216,35 @@ func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
 			s.Finished(ctx, m, a, r.State)
 		}
 		return r
-	case expired(limited) && r.State != "" && !errors.Is(err, errBusy) && !errors.Is(err, errLeftOff):
+	case bmc.Expired(limited) && r.State != "" && !errors.Is(err, bmc.ErrBusy) && !errors.Is(err, errLeftOff):
 		err = fmt.Errorf("it is still %s %s after the request", r.State, timeout)
-	case expired(limited):
+	case bmc.Expired(limited):
 		err = errTimeout(m, timeout, err)
 	}
-	r.Error, r.Cause = describe(err)
+	r.Error, r.Cause = bmc.Describe(err)
 	return r
 }
 
 // errTimeout returns the error for a deadline that has passed. last is that of the last request.
-func errTimeout(m Machine, timeout time.Duration, last error) error {
+func errTimeout(m bmc.Machine, timeout time.Duration, last error) error {
 	switch {
-	case errors.Is(last, errLeftOff), errors.Is(last, errSessionsTaken):
+	case errors.Is(last, errLeftOff), errors.Is(last, redfish.ErrSessionsTaken):
 		return last
-	case errors.Is(last, errBusy):
-		return errorf("%s is still busy after %s; try again, or restart it: %w", m.itsBMC(), timeout, last)
+	case errors.Is(last, bmc.ErrBusy):
+		return bmc.Errorf("%s is still busy after %s; try again, or restart it: %w", m.ItsBMC(), timeout, last)
 	}
-	return errorf("no answer from %s within %s", m.itsBMC(), timeout)
-}
-
-// expired reports whether the deadline of ctx has passed, even if its timer has not fired yet.
-func expired(ctx context.Context) bool {
-	deadline, ok := ctx.Deadline()
-	return ok && !time.Now().Before(deadline)
-}
-
-// maxText bounds a text of a BMC, or an error that quotes one, in characters.
-const maxText = 500
-
-// printable returns a text of a BMC as one line of limited length that cannot control a terminal.
-func printable(text string) string {
-	line := strings.Join(strings.Fields(text), " ")
-	return phrase.Printable(phrase.Abbreviate(line, maxText, ""), unicode.ReplacementChar)
-}
-
-func (s *Switch) lockOf(bmc netip.Addr) *semaphore.Weighted { return s.lockIn(s.locks, bmc) }
-
-func (s *Switch) lockIn(locks map[netip.Addr]*semaphore.Weighted, bmc netip.Addr) *semaphore.Weighted {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !bmc.IsValid() {
-		return semaphore.NewWeighted(1)
-	}
-	if locks[bmc] == nil {
-		locks[bmc] = semaphore.NewWeighted(1)
-	}
-	return locks[bmc]
+	return bmc.Errorf("no answer from %s within %s", m.ItsBMC(), timeout)
 }
 
 // connectAndPerform performs an action, and returns the last state that was read, and Result.Warning.
 func (s *Switch) connectAndPerform(
-	ctx context.Context, m Machine, a Action, yield func(),
+	ctx context.Context, m bmc.Machine, a Action, yield func(),
 ) (_ State, warning string, _ error) {
-	c, err := retryWhileBusy(ctx, func() (bmc, error) { return s.connect(ctx, m, a) })
+	c, err := bmc.RetryWhileBusy(ctx, func() (connection, error) { return s.connect(ctx, m, a) })
 	if err != nil {
 		return "", "", err
 	}
-	defer c.close()
+	defer c.Close()
 	if _, ok := c.(program); ok {
 		yield = func() {} // each poll starts a process, and a controller may lack the memory for maxSwitching of them
 	}
@@ -310,11 +254,11 @@ func (s *Switch) connectAndPerform(
 }
 
 // perform performs an action, and returns the last state that was read. It calls yield before it waits.
-func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action, yield func()) (State, error) {
+func (s *Switch) perform(ctx context.Context, m bmc.Machine, c connection, a Action, yield func()) (State, error) {
 	if a == Identify || a == IdentifyOff {
 		return identify(ctx, m, c, a == Identify)
 	}
-	state, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
+	state, err := bmc.RetryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
 	if err != nil || a == Status {
 		return state, err
 	}
@@ -346,9 +290,9 @@ func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action, yield 
 	return s.await(ctx, c, state, wanted)
 }
 
-// A stepwise bmc may have no single request for Cycle or Reset.
+// A stepwise connection may have no single request for Cycle or Reset.
 type stepwise interface {
-	bmc
+	connection
 	needsOffAndOn(ctx context.Context, a Action) bool
 }
 
@@ -356,13 +300,14 @@ type stepwise interface {
 var ErrStayOff = errors.New("the machine is to stay off")
 
 // ErrFoundOff is the result for a machine with Machine.OnlyIfOn that is off.
-var ErrFoundOff = errors.New("its power is off, and somebody may be working on it; if not: samara power on " + AnyNodes)
+var ErrFoundOff = errors.New("its power is off, and somebody may be working on it; if not: samara power on " +
+	bmc.AnyNodes)
 
 var errLeftOff = errors.New("it was switched off, but not on again")
 
 // offAndOn switches a machine off, waits until it is, and switches it on. Only the deadline of ctx ends it: a caller
 // who leaves in between must not leave the machine off.
-func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc, yield func()) (State, error) {
+func (s *Switch) offAndOn(ctx context.Context, m bmc.Machine, c connection, yield func()) (State, error) {
 	if err := ctx.Err(); err != nil {
 		return StateOn, err
 	}
@@ -396,14 +341,14 @@ func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc, yield func()) (
 			return StateOff, err
 		}
 	}
-	return StateOff, errorf("%w (%w); samara power on %s", errLeftOff, err, m.name())
+	return StateOff, bmc.Errorf("%w (%w); samara power on %s", errLeftOff, err, m.Name())
 }
 
 // request has a BMC start an action.
-func (s *Switch) request(ctx context.Context, m Machine, c bmc, a Action) error {
+func (s *Switch) request(ctx context.Context, m bmc.Machine, c connection, a Action) error {
 	starts := a != Off && a != Soft
 	var asked time.Time
-	_, err := retryWhileBusy(ctx, func() (State, error) {
+	_, err := bmc.RetryWhileBusy(ctx, func() (State, error) {
 		if m.Veto != nil {
 			if err := m.Veto(); err != nil {
 				return "", err
@@ -425,7 +370,7 @@ func (s *Switch) request(ctx context.Context, m Machine, c bmc, a Action) error 
 
 // await waits until a machine has the wanted state, and returns the last one that was read. It asks the last few
 // machines of a stop more often, since all that they need stays on until then.
-func (s *Switch) await(ctx context.Context, c bmc, state, wanted State) (State, error) {
+func (s *Switch) await(ctx context.Context, c connection, state, wanted State) (State, error) {
 	if wanted == StateOff {
 		s.stopping.Add(1)
 		defer s.stopping.Add(-1)
@@ -434,7 +379,7 @@ func (s *Switch) await(ctx context.Context, c bmc, state, wanted State) (State, 
 		if err := retry.Sleep(ctx, pause); err != nil {
 			return state, err
 		}
-		now, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
+		now, err := bmc.RetryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
 		if err != nil {
 			return state, err
 		}
@@ -451,91 +396,20 @@ func (s *Switch) pollPause(wanted State) time.Duration {
 	return s.poll
 }
 
-// retryWhileBusy repeats a request until the BMC has time for it.
-func retryWhileBusy[T any](ctx context.Context, request func() (T, error)) (T, error) {
-	for failures := 0; ; failures++ {
-		answer, err := request()
-		if !errors.Is(err, errBusy) || busyBackoff.Sleep(ctx, failures) != nil {
-			return answer, err
-		}
-	}
-}
-
-// connect connects to the BMC of a machine by the protocol in its settings.
-func (s *Switch) connect(ctx context.Context, m Machine, a Action) (bmc, error) {
+// connect connects to the BMC of a machine by the protocol in its settings. The connection is of no use after an error.
+func (s *Switch) connect(ctx context.Context, m bmc.Machine, a Action) (connection, error) {
 	switch {
 	case m.BMC.Driver == fleet.BMCWakeOnLAN:
 		return wakeOnLAN{m}, nil
-	case !m.BMC.Address.IsValid():
-		return nil, errNoAddress(m)
-	case m.BMC.Template != "" && m.BMC.Template != warewulfTemplate:
+	case bmc.ProtocolOf(m) == "program" && m.BMC.Address.IsValid():
 		return openProgram(s.programs, m)
-	case lacksZone(m):
-		return nil, errLinkLocal(m)
-	case m.BMC.User == "":
-		return nil, errRejected(m)
-	case m.BMC.Driver == fleet.BMCRedfish:
-		return openRedfish(ctx, m, a)
 	}
-	return openIPMI(ctx, m)
-}
-
-func errNoAddress(m Machine) error {
-	return errorf("it has no BMC address; samara node set %s --bmc-address ADDRESS", m.name())
-}
-
-// lacksZone reports whether the address of a BMC is of no use without the name of an interface.
-func lacksZone(m Machine) bool { return m.BMC.Address.Is6() && m.BMC.Address.IsLinkLocalUnicast() }
-
-func errLinkLocal(m Machine) error {
-	return errorf("%s has a link-local address, which does not tell on which link it is; give it another one, "+
-		"and then: samara node set %s --bmc-address ADDRESS", m.itsBMC(), m.name())
-}
-
-// warewulfTemplate is what Warewulf calls IPMI.
-const warewulfTemplate = "ipmitool.tmpl"
-
-// MachineOf returns a node with what is needed to reach its BMC. A node that was deleted has none.
-func MachineOf(state fleet.State, node string) Machine {
-	n, _ := state.Resolve(node)
-	machine := Machine{Node: node, BMC: n.BMC}
-	for _, i := range slices.Concat(netif.BootOrder(state, n), n.Interfaces) { // the one that it boots from first
-		if i.MAC != (fleet.MAC{}) && !slices.Contains(machine.MACs, i.MAC) {
-			machine.MACs = append(machine.MACs, i.MAC)
-		}
+	if err := m.CheckLogin(); err != nil {
+		return nil, err
 	}
-	return machine
-}
-
-// MachineToBoot is MachineOf with what is needed to switch the machine on: its boot mode, the subnet that it
-// boots on, and the URL of a loader if no controller answers its DHCP requests.
-func MachineToBoot(
-	state fleet.State, node string, mode fleet.BootMode, ran fleet.LastImages, loaderURL func(fleet.BootPlan) string,
-) Machine {
-	machine := MachineOf(state, node)
-	machine.BootMode = mode
-	n, err := state.Resolve(node)
-	if err != nil {
-		return machine
+	if m.BMC.Driver == fleet.BMCRedfish {
+		return connectRedfish(ctx, m, a)
 	}
-	boot := netif.BootOrder(state, n)
-	primary, _ := state.Primary(n.Settings)
-	for _, i := range append(boot, primary) {
-		if network, ok := state.NetworkOfInterface(i); ok {
-			machine.Subnet = network.Subnet
-			break
-		}
-	}
-	if machine.bootsOverIPv6() { // a BIOS cannot do that
-		machine.BootMode = fleet.BootUEFI
-	}
-	if len(boot) > 0 { // all of them or none are on networks where controllers do not answer DHCP
-		network, ok := state.NetworkOfInterface(boot[0])
-		n = state.WithArchOf(n, ran.Of(node))
-		_, version, err := state.BootVersion(n)
-		if ok && err == nil && network.DHCP == fleet.DHCPOff && n.Netboots(network) {
-			machine.BootURL = loaderURL(fleet.BootPlan{Node: n, Interface: boot[0], Network: network, Version: version})
-		}
-	}
-	return machine
+	session, err := ipmi.Open(ctx, m)
+	return &ipmiBMC{Session: session}, err
 }

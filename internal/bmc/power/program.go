@@ -12,21 +12,23 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/bmc"
 )
 
 // A program is a machine that a program of the site switches: NAME ACTION, with the BMC's settings in the environment, where other users
 // cannot see the password. For the action "status" it prints "on" or "off".
 type program struct {
 	path    string
-	machine Machine
+	machine bmc.Machine
 }
 
-func openProgram(dir string, m Machine) (program, error) {
+func openProgram(dir string, m bmc.Machine) (program, error) {
 	p := program{filepath.Join(dir, m.BMC.Template), m}
 	info, err := os.Stat(p.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return p, errorf("there is no program %s on this controller, which its BMC's template names; "+
-			"create it, or samara node unset %s --bmc-template", p.path, m.name())
+		return p, bmc.Errorf("there is no program %s on this controller, which its BMC's template names; "+
+			"create it, or samara node unset %s --bmc-template", p.path, m.Name())
 	}
 	if err == nil && (!info.Mode().IsRegular() || info.Mode()&0o111 == 0) {
 		err = fmt.Errorf("%s is not an executable file; chmod +x it", p.path)
@@ -61,4 +63,4 @@ func (p program) act(ctx context.Context, a Action, _ bool) error {
 	return err
 }
 
-func (program) close() {}
+func (program) Close() {}

@@ -3,309 +3,260 @@ package power
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"net"
-	"net/http"
-	"net/netip"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/stmcginnis/gofish"
-	"github.com/stmcginnis/gofish/schemas"
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/redfish"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-// A redfishBMC is a machine behind a Redfish service (DMTF DSP0266). gofish keeps the session. Resources are decoded
-// into small types of this package: those of gofish do not tell an absent property from an empty one, and fetch whole
-// collections in no fixed order.
+// A redfishBMC switches a machine by Redfish.
 type redfishBMC struct {
-	client  *gofish.APIClient
-	machine Machine
-	system  *system
-	reason  string    // why system is the machine
-	hosts   []*system // all that the BMC can switch
-	started bool      // whether this session has switched the machine on
-
-	transport http.RoundTripper
-
-	sessionsTaken bool // by other programs, so that each request has the password
-	optionalSteps
+	*redfish.Session
+	started     bool  // whether this session has switched the machine on
+	overrideErr error // see optionalSteps
 }
 
-// Limits of what a BMC can make a controller read.
-const (
-	maxResponse = 16 << 20 // bytes; some BMCs send a whole event log at once
-	maxPages    = 20       // of one collection
-)
-
-// idleTimeout closes a connection before the BMC does, and also closes what a failed login leaves. It outlasts the
-// pause between two polls, each of which would otherwise cost a TLS handshake.
-const idleTimeout = pollInterval + time.Second
-
-func redfishAddress(m Machine) netip.AddrPort {
-	return netip.AddrPortFrom(m.BMC.Address, uint16(cmp.Or(m.BMC.Port, 443)))
+// connectRedfish logs in. For an action that would hit a wrong machine hard, it compares the MAC addresses.
+func connectRedfish(ctx context.Context, m bmc.Machine, a Action) (*redfishBMC, error) {
+	session, err := redfish.Open(ctx, m, a != Status && a != On)
+	return &redfishBMC{Session: session}, err
 }
 
-func redfishTransport(m Machine) tolerantTransport {
-	if m.dial == nil {
-		m.dial = (&net.Dialer{Timeout: 10 * time.Second}).DialContext
-	}
-	return tolerantTransport{limitedTransport{&http.Transport{
-		DialContext:         m.dial,
-		TLSHandshakeTimeout: 10 * time.Second,
-		TLSClientConfig:     tlsConfig(m),
-		DisableCompression:  true,
-		IdleConnTimeout:     idleTimeout,
-	}}}
+func (r *redfishBMC) failedSteps() optionalSteps {
+	return optionalSteps{overrideErr: r.overrideErr, identityErr: r.IdentityErr}
 }
 
-// A limitedTransport ends responses after maxResponse bytes. It also records them for Switch.Record.
-type limitedTransport struct{ *http.Transport }
-
-func (t limitedTransport) RoundTrip(q *http.Request) (*http.Response, error) {
-	resp, err := t.Transport.RoundTrip(q)
+func (r *redfishBMC) state(ctx context.Context) (State, error) {
+	s, err := r.ReadSystem(ctx, r.System.Link)
 	if err != nil {
-		return nil, err
+		return "", redfish.Explain(r.Machine, err)
 	}
-	resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
-	if err := recordRedfish(q, resp); err != nil {
-		return nil, err
+	r.System = s
+	switch {
+	case s.PowerState == "":
+		return "", fmt.Errorf("%w: it names no power state", bmc.ErrBusy)
+	case s.PowerState == "Off", s.PowerState == "PoweringOn" && r.started: // what somebody else starts needs Off, not On
+		return StateOff, nil
 	}
-	return resp, nil
+	return StateOn, nil
 }
 
-// A link refers to a resource. The zero value is a link that the BMC does not have.
-type link struct {
-	Path string `json:"@odata.id"`
-}
+// resetTypes are the values of ResetType that a system allows. Without any, it does not tell, and any may do.
+type resetTypes []string
 
-// id returns the last part of the path, which by convention is the Id of the resource.
-func (l link) id() string { return path.Base(l.Path) }
-
-// errNoLink means that a BMC does not have a kind of resource.
-var errNoLink = errors.New("it names no such resource")
-
-// checkPath keeps requests at the BMC: a path is appended to its address.
-func checkPath(path string) error {
-	if !strings.HasPrefix(path, "/") {
-		return errNoLink
+func (r *redfishBMC) resetTypes(ctx context.Context) resetTypes {
+	action := r.System.Actions.Reset
+	if len(action.Types) > 0 {
+		return action.Types
+	}
+	var info struct {
+		Parameters []struct {
+			Name            string
+			AllowableValues []string
+		}
+	}
+	_ = r.Get(ctx, action.Info, &info) // then it does not tell
+	for _, p := range info.Parameters {
+		if p.Name == "ResetType" {
+			return p.AllowableValues
+		}
 	}
 	return nil
 }
 
-// get reads a resource into v.
-func (r *redfishBMC) get(ctx context.Context, path string, v any) error {
-	_, err := r.getWithETag(ctx, path, v)
-	return err
+// offThenOn stands for two requests in place of a reset type.
+const offThenOn = "off, then on"
+
+// choose returns the best reset type for an action, and whether the system allows it. If it allows none, the first is
+// worth a try: some BMCs list only what fits the machine's present state.
+func (allowed resetTypes) choose(a Action) (string, bool) {
+	types := map[Action][]string{
+		On:    {"On", "ForceOn", "PushPowerButton"},
+		Off:   {"ForceOff"},
+		Soft:  {"GracefulShutdown", "PushPowerButton"},
+		Cycle: {"PowerCycle", offThenOn, "ForceRestart"},
+		Reset: {"ForceRestart", "PowerCycle", offThenOn},
+	}[a]
+	if len(allowed) == 0 {
+		allowed = resetTypes{"On", "ForceOff", "GracefulShutdown", "ForceRestart"} // which nearly all BMCs have
+	}
+	i := slices.IndexFunc(types, func(t string) bool {
+		return slices.Contains(allowed, t) || t == offThenOn && slices.Contains(allowed, "ForceOff")
+	})
+	return types[max(0, i)], i >= 0
 }
 
-// getWithETag reads a resource into v, and returns its header ETag. It skips properties that have the wrong type.
-func (r *redfishBMC) getWithETag(ctx context.Context, path string, v any) (string, error) {
-	if err := checkPath(path); err != nil {
-		return "", err
+func (r *redfishBMC) needsOffAndOn(ctx context.Context, a Action) bool {
+	if a != Cycle && a != Reset {
+		return false
 	}
-	resp, err := r.client.WithContext(ctx).Get(path)
-	defer schemas.DeferredCleanupHTTPResponse(resp)
-	if err != nil {
-		return "", withStatus(err)
-	}
-	var wrongType *json.UnmarshalTypeError
-	if err := json.NewDecoder(resp.Body).Decode(v); err != nil && !errors.As(err, &wrongType) {
-		return "", fmt.Errorf("read %.100s: %w", path, err)
-	}
-	return strings.Replace(resp.Header.Get("ETag"), `-gzip"`, `"`, 1), nil // a suffix that Apache adds
+	r.System.Actions.Reset.Types = r.resetTypes(ctx) // for act, which must choose the same
+	resetType, _ := resetTypes(r.System.Actions.Reset.Types).choose(a)
+	return resetType == offThenOn
 }
 
-// post starts an action. It sends no ETag, which may have changed with the boot settings.
-func (r *redfishBMC) post(ctx context.Context, path string, body any) error {
-	if err := checkPath(path); err != nil {
-		return err
-	}
-	resp, err := r.client.WithContext(ctx).Post(path, body)
-	schemas.DeferredCleanupHTTPResponse(resp)
-	return withStatus(err)
+func (r *redfishBMC) errNoReset() error {
+	return bmc.Errorf("%s has no action to switch the system %s; let its user control power, or use IPMI: "+
+		"samara node set %s --bmc-driver lanplus", r.Machine.ItsBMC(), r.System.ID(), r.Machine.Name())
 }
 
-// patch changes a resource that has an ETag, which may be "".
-func (r *redfishBMC) patch(ctx context.Context, path, etag string, body any) error {
-	if err := checkPath(path); err != nil {
-		return err
+func (r *redfishBMC) act(ctx context.Context, a Action, netboot bool) error {
+	target := r.System.Actions.Reset.Target
+	if target == "" {
+		return r.errNoReset()
 	}
-	header := map[string]string{}
-	if etag != "" {
-		header["If-Match"] = etag
+	resetType, _ := r.resetTypes(ctx).choose(a)
+	if netboot {
+		r.overrideErr = r.setNetboot(ctx)
 	}
-	resp, err := r.client.WithContext(ctx).PatchWithHeaders(path, body, header)
-	schemas.DeferredCleanupHTTPResponse(resp)
-	return withStatus(err)
+	if err := r.Post(ctx, target, map[string]string{"ResetType": resetType}); err != nil {
+		return bmc.Errorf("%s refuses %s: %w", r.Machine.ItsBMC(), resetType, err)
+	}
+	r.started = netboot
+	return nil
 }
 
-// A page is a part of a collection.
-type page[T any] struct {
-	Members []T
-	Count   int    `json:"Members@odata.count"` // of all pages
-	Next    string `json:"Members@odata.nextLink"`
+// An override makes a machine boot from the network once.
+type override struct {
+	at      redfish.Link // the system or its settings object
+	Enabled string       `json:"BootSourceOverrideEnabled"`
+	Target  string       `json:"BootSourceOverrideTarget"`
+	Mode    string       `json:"BootSourceOverrideMode,omitempty"`
+	URL     string       `json:"HttpBootUri,omitempty"`
+	Path    string       `json:"UefiTargetBootSourceOverride,omitempty"`
+	Next    string       `json:"BootNext,omitempty"`
 }
 
-// members returns the members of a collection. They are mere links, unless the BMC expands them.
-func members[T any](ctx context.Context, r *redfishBMC, path string) ([]T, error) {
-	var all []T
-	for range maxPages {
-		var p page[T]
-		if err := r.get(ctx, path, &p); err != nil {
-			return all, err
+// overrides returns the overrides to try, the best first: from the machine's BootURL, and then by PXE. The target Pxe
+// leaves the address family to the firmware, so a machine on an IPv6 network first gets its boot option for that.
+func (r *redfishBMC) overrides(ctx context.Context) []override {
+	places := []*redfish.System{r.System}
+	if at := r.System.Settings.SettingsObject; at.Path != "" && at != r.System.Link {
+		// AMI and NVIDIA take the override in the settings object. Dell and Lenovo have only the boot order there.
+		if settings, _ := r.ReadSystem(ctx, at); settings.Boot.Target != nil {
+			places = slices.Insert(places, 0, settings)
+		} else {
+			places = append(places, settings)
 		}
-		if all = append(all, p.Members...); p.Next == "" || p.Next == path || len(p.Members) == 0 {
-			return all, nil
-		}
-		path = p.Next
 	}
-	return all, fmt.Errorf("a collection has more than %d pages", maxPages)
-}
-
-// maxMembers is how many members of a collection readAll reads.
-const maxMembers = 64
-
-// readAll reads each member of a collection. It returns those that it could read, and the first error.
-func readAll[T any](ctx context.Context, r *redfishBMC, collection link) (all []T, failed error) {
-	links, failed := members[link](ctx, r, collection.Path)
-	for _, l := range links[:min(len(links), maxMembers)] {
-		var member T
-		if err := r.get(ctx, l.Path, &member); err != nil {
-			failed = cmp.Or(failed, err)
+	var web, pxe6, pxe []override
+	option := r.IPv6BootOption(ctx)
+	for _, place := range places {
+		allows := func(target string) bool { return place.Boot.Allows(target) && r.System.Boot.Allows(target) }
+		mode := r.bootMode(place.Boot)
+		if r.Machine.BootURL != "" && place.Boot.URL != nil && allows("UefiHttp") && knownMode(r.Machine) != "Legacy" {
+			o := override{at: place.Link, Enabled: "Once", Target: "UefiHttp", URL: r.Machine.BootURL}
+			if place.Boot.Mode != nil && !r.modeIsSetting() {
+				o.Mode = "UEFI"
+			}
+			web = append(web, o)
+		}
+		if path := option.UefiDevicePath; path != "" && place.Boot.Path != nil && allows("UefiTarget") {
+			pxe6 = append(pxe6, override{at: place.Link, Enabled: "Once", Target: "UefiTarget", Mode: mode, Path: path})
+		}
+		if next := option.BootOptionReference; next != "" && place.Boot.BootNext != nil && allows("UefiBootNext") {
+			pxe6 = append(pxe6, override{at: place.Link, Enabled: "Once", Target: "UefiBootNext", Mode: mode, Next: next})
+		}
+		if !allows("Pxe") {
 			continue
 		}
-		all = append(all, member)
+		if mode != "" {
+			pxe = append(pxe, override{at: place.Link, Enabled: "Once", Target: "Pxe", Mode: mode})
+		}
+		pxe = append(pxe, override{at: place.Link, Enabled: "Once", Target: "Pxe"}) // the mode may be read-only
 	}
-	return all, failed
+	return slices.Concat(web, pxe6, pxe)
 }
 
-// share returns a context with the nth part of the time that ctx has left, so that what hangs leaves time for the rest.
-func share(ctx context.Context, n int) (context.Context, context.CancelFunc) {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(n))
+// modeIsSetting reports whether the mode of an override is the lasting boot mode of the BIOS, which is not ours to set.
+func (r *redfishBMC) modeIsSetting() bool {
+	return slices.Contains([]redfish.Vendor{redfish.Dell, redfish.HPE, redfish.Lenovo}, r.Vendor())
 }
 
-// A vendor is a maker of BMCs that needs something of its own.
-type vendor string
-
-// The vendors, as their services name themselves.
-const (
-	dell       vendor = "dell"
-	hpe        vendor = "hp" // also iLO 4
-	lenovo     vendor = "lenovo"
-	supermicro vendor = "supermicro"
-)
-
-// vendor returns the maker of the BMC, or "" for all others. That of the machine counts last: Lenovo sells AMI's too.
-func (r *redfishBMC) vendor() vendor {
-	var oem map[string]json.RawMessage
-	_ = json.Unmarshal(r.client.Service.OEM, &oem) // most have none
-	names := append(slices.Sorted(maps.Keys(oem)), r.client.Service.Vendor)
-	if len(oem) == 0 && r.client.Service.Vendor == "" {
-		names = []string{r.system.Manufacturer}
+// bootMode returns the mode for an override by PXE, or "" to send none. It repeats the present one if the machine has
+// not booted yet: Supermicro resets a mode that is not sent.
+func (r *redfishBMC) bootMode(b redfish.BootSettings) string {
+	if b.Mode == nil || r.modeIsSetting() {
+		return ""
 	}
-	for _, v := range []vendor{dell, hpe, lenovo, supermicro} {
-		if slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(strings.ToLower(n), string(v)) }) {
-			return v
+	return cmp.Or(knownMode(r.Machine), redfish.TextOf(b.Mode))
+}
+
+// knownMode returns how a machine has booted last, in the words of Redfish, or "".
+func knownMode(m bmc.Machine) string {
+	return map[fleet.BootMode]string{fleet.BootUEFI: "UEFI", fleet.BootLegacy: "Legacy"}[m.BootMode]
+}
+
+// setNetboot makes the machine boot from the network once. The error is a warning: without an override the boot order
+// counts, which may have the network first.
+func (r *redfishBMC) setNetboot(ctx context.Context) error {
+	ctx, cancel := redfish.Share(ctx, 2)
+	defer cancel()
+	var webErr, pxeErr error // the first of each kind: the later overrides are only fallbacks
+	for _, o := range r.overrides(ctx) {
+		err := r.setOverride(ctx, o)
+		if errors.Is(err, bmc.ErrBusy) && bmc.BusyBackoff.Sleep(ctx, 0) == nil {
+			err = r.setOverride(ctx, o)
+		}
+		accepted := err == nil
+		if accepted {
+			err = r.verifyOverride(ctx, o)
+		}
+		switch {
+		case err == nil && o.URL == "" && webErr != nil:
+			return bmc.Errorf("the boot override with the loader's URL failed (%w), so the machine boots by PXE; "+
+				"the DHCP server of its network must name the loader", webErr)
+		case err == nil:
+			return nil
+		case o.URL != "":
+			webErr = cmp.Or(webErr, err)
+		case accepted && !errors.Is(err, errNotKept): // a fallback might replace an override that works
+			return errUnverifiedOverride(err)
+		default:
+			pxeErr = cmp.Or(pxeErr, err)
 		}
 	}
-	return ""
+	return errNoOverride(cmp.Or(pxeErr, webErr, errors.New("the BMC offers no boot from the network")))
 }
 
-// explain adds what to do about an error.
-func explain(m Machine, err error) error {
-	var unknown *tls.CertificateVerificationError
-	var changed certificateError
-	var op *net.OpError
-	switch {
-	case errors.As(err, &op) && op.Op == "dial" && !errors.Is(err, context.Canceled):
-		return errNoService(m, cmp.Or(errors.Unwrap(op.Err), op.Err).Error())
-	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, &tls.RecordHeaderError{}):
-		return errNoService(m, "it does not speak TLS")
-	case errors.As(err, &unknown):
-		condition := specific{"if its SHA-256 fingerprint is " + fingerprint(unknown.UnverifiedCertificates[0]),
-			"to see the fingerprints and trust them"}
-		return errorf("the certificate of %s is not trusted yet; %s: samara power trust %s",
-			m.itsBMC(), condition, m.name())
-	case errors.As(err, &changed):
-		return errorf("%s has another certificate than the trusted one%s; if that is its new one, "+
-			"forget the old one: samara node unset %s --bmc-certificate",
-			m.itsBMC(), specific{", with the SHA-256 fingerprint " + changed.fingerprint, ""}, m.name())
-	case isAlert(err) && m.BMC.Certificate == "":
-		return errorf("%s refuses the TLS handshake; older cipher suites are offered once its "+
-			"certificate is trusted: samara power trust %s", m.itsBMC(), m.name())
-	case isAlert(err):
-		return errorf("%s refuses the TLS handshake (%w); it needs TLS 1.2 with AES, and ECDHE or RSA "+
-			"key exchange; update its firmware, or use IPMI: samara node set %s --bmc-driver lanplus",
-			m.itsBMC(), err, m.name())
+func (r *redfishBMC) setOverride(ctx context.Context, o override) error {
+	before, err := r.ReadSystem(ctx, o.at)
+	if err != nil {
+		before.ETag = "*" // AMI has no settings object while no change is pending
 	}
-	if isRejection(err) {
-		return errRejected(m)
+	return r.Patch(ctx, o.at.Path, before.ETag, map[string]override{"Boot": o})
+}
+
+// overrideDelay is how long a BMC may take to show an override that it has accepted.
+const overrideDelay = time.Second
+
+// verifyOverride reads an override back, since a BMC that applies only a part of a request answers 200 too. The error
+// is errNotKept, or why it cannot be read. What a settings object gets may show there or in the system.
+func (r *redfishBMC) verifyOverride(ctx context.Context, o override) error {
+	for try := 0; ; try++ {
+		var failed error
+		for _, at := range slices.Compact([]redfish.Link{o.at, r.System.Link}) {
+			s, err := r.ReadSystem(ctx, at)
+			if err == nil && o.isIn(s.Boot) {
+				return nil
+			}
+			failed = cmp.Or(failed, err)
+		}
+		if try == 1 || retry.Sleep(ctx, overrideDelay) != nil {
+			return cmp.Or(failed, errNotKept)
+		}
 	}
-	return errorf("%s: %w", m.itsBMC(), err)
 }
 
-// errNoService means that no Redfish service is reached at the BMC's address and port.
-func errNoService(m Machine, reason string) error {
-	return errorf("no answer by Redfish from %s, port %d (%s); check --bmc-address and --bmc-port, and "+
-		"that HTTPS is enabled in the BMC, or use IPMI: samara node set %s --bmc-driver lanplus",
-		m.itsBMC(), redfishAddress(m).Port(), reason, m.name())
-}
-
-// errRejected means that the BMC does not accept the user and password, or that there are none.
-func errRejected(m Machine) error {
-	return errorf("%s %w, or has none here; samara node set %s --bmc-user USER --bmc-password PASSWORD",
-		m.itsBMC(), ErrRejected, m.name())
-}
-
-// A statusError is an answer of a BMC with an HTTP status that means failure.
-type statusError struct {
-	status  int
-	message string
-}
-
-func (e statusError) Error() string {
-	return strings.TrimSuffix(fmt.Sprintf("%d %s: %.200s", e.status, http.StatusText(e.status), e.message), ": ")
-}
-
-// Is reports errBusy for the statuses by which a BMC rejects a request for now.
-func (e statusError) Is(target error) bool {
-	later := []int{http.StatusServiceUnavailable, http.StatusGatewayTimeout, http.StatusTooManyRequests}
-	return target == errBusy && slices.Contains(later, e.status)
-}
-
-// withStatus replaces an error of gofish that has a whole response by a statusError with its message.
-func withStatus(err error) error {
-	var e *schemas.Error
-	if !errors.As(err, &e) || e.HTTPReturnedStatusCode == 0 {
-		return err
-	}
-	short := statusError{e.HTTPReturnedStatusCode, e.Message}
-	if len(e.ExtendedInfos) > 0 {
-		short.message = cmp.Or(e.ExtendedInfos[0].Message, e.ExtendedInfos[0].MessageID, e.Message)
-	}
-	return short
-}
-
-// statusOf returns the HTTP status in an error, or 0.
-func statusOf(err error) int {
-	var e statusError
-	errors.As(withStatus(err), &e)
-	return e.status
-}
-
-// close logs out. If the BMC does not answer, it ends the session by itself later.
-func (r *redfishBMC) close() {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	r.client.WithContext(context.WithValue(ctx, logoutKey{}, true)).Logout()
+// isIn reports whether b makes the machine boot as o does. Some BMCs turn Once into Continuous.
+func (o override) isIn(b redfish.BootSettings) bool {
+	kept := func(raw json.RawMessage, sent string) bool { return sent == "" || redfish.TextOf(raw) == sent }
+	return redfish.TextOf(b.Target) == o.Target && redfish.TextOf(b.Enabled) != "Disabled" &&
+		kept(b.URL, o.URL) && kept(b.Path, o.Path) && kept(b.BootNext, o.Next)
 }

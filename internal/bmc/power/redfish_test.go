@@ -17,57 +17,23 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/memnet"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
-// newRedfishServer starts a BMC at all addresses of the loopback interface.
-func newRedfishServer(t *testing.T, p personality.Name) *redfish.Server {
-	t.Helper()
-	l, err := net.Listen("tcp4", "0.0.0.0:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := redfish.StartAs(l, p, nil)
-	t.Cleanup(r.Close)
-	return r
-}
-
 // newVirtualBMC returns a server and its machine, for a test in virtual time. The machine may have any address.
-func newVirtualBMC(t *testing.T, p personality.Name) (*redfish.Server, Machine) {
+func newVirtualBMC(t *testing.T, p personality.Name) (*redfish.Server, bmc.Machine) {
 	t.Helper()
 	l := memnet.Listen(t)
 	r := redfish.StartAs(l, p, nil)
 	t.Cleanup(r.Close)
-	m := machineOf(t, r)
-	m.dial = l.Dial
+	m := bmctest.MachineOf(t, r)
+	m.Dial = l.Dial
 	return r, m
-}
-
-// machineOf returns the machine behind a server, as its node is configured.
-func machineOf(t *testing.T, r *redfish.Server) Machine {
-	t.Helper()
-	port := r.Listener.Addr().(*net.TCPAddr).Port
-	mac, err := fleet.ParseMAC(redfish.MAC)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return Machine{Node: "n1", MACs: []fleet.MAC{mac}, BMC: fleet.BMC{
-		Address:     netip.MustParseAddr("127.0.0.1"),
-		Port:        port,
-		User:        "admin",
-		Password:    fleet.Secret("secret"),
-		Driver:      fleet.BMCRedfish,
-		Certificate: r.Fingerprint(),
-	}}
-}
-
-// listInterfaces makes sure that a system lists an Ethernet interface, as OpenBMC does not by itself.
-func listInterfaces(r *redfish.Server) {
-	card := redfish.Object{"MACAddress": redfish.OnboardMAC}
-	r.Resources[r.System]["EthernetInterfaces"] = r.Add(r.System+"/EthernetInterfaces", "3", card)
 }
 
 // A use is what is to be used of a personality, in the words of a Check.
@@ -89,8 +55,8 @@ func wanted(p personality.Name) use {
 func TestRedfishSwitchesMachines(t *testing.T) {
 	t.Parallel()
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
-		m := machineOf(t, r)
+		r := bmctest.NewRedfishServer(t, p)
+		m := bmctest.MachineOf(t, r)
 		r.Busy = 1
 		for _, step := range []struct {
 			a     Action
@@ -145,44 +111,44 @@ func TestRedfishErrorsSayWhatToDo(t *testing.T) {
 }
 
 func testRedfishErrorsSayWhatToDo(t *testing.T, p personality.Name) {
-	r := newRedfishServer(t, p)
+	r := bmctest.NewRedfishServer(t, p)
 	r.On = true
-	listInterfaces(r)
+	bmctest.ListInterfaces(r)
 	for what, c := range map[string]struct {
-		change func(*Machine)
+		change func(*bmc.Machine)
 		a      Action
 		want   string
 	}{
 		"a wrong password": {
-			func(m *Machine) { m.BMC.Password = fleet.Secret("wrong") },
+			func(m *bmc.Machine) { m.BMC.Password = fleet.Secret("wrong") },
 			Status, "samara node set n1 --bmc-user",
 		},
 		"an unknown certificate": {
-			func(m *Machine) { m.BMC.Certificate = "" },
+			func(m *bmc.Machine) { m.BMC.Certificate = "" },
 			Status, r.Fingerprint() + ": samara power trust n1",
 		},
 		"another certificate": {
-			func(m *Machine) { m.BMC.Certificate = strings.Repeat("0", 64) },
+			func(m *bmc.Machine) { m.BMC.Certificate = strings.Repeat("0", 64) },
 			Status, "samara node unset n1 --bmc-certificate",
 		},
 		"a certificate to trust that is not the former one": {
-			func(m *Machine) { m.BMC.Certificate = strings.Repeat("0", 64) },
+			func(m *bmc.Machine) { m.BMC.Certificate = strings.Repeat("0", 64) },
 			Certificate, "another certificate than the trusted one",
 		},
 		"a certificate to trust without Redfish": {
-			func(m *Machine) { m.BMC.Driver = "" },
+			func(m *bmc.Machine) { m.BMC.Driver = "" },
 			Certificate, "not asked by Redfish",
 		},
 		"no address": {
-			func(m *Machine) { m.BMC.Address = netip.Addr{} },
+			func(m *bmc.Machine) { m.BMC.Address = netip.Addr{} },
 			Status, "--bmc-address",
 		},
 		"the BMC of another node": {
-			func(m *Machine) { m.MACs = []fleet.MAC{{2}} },
+			func(m *bmc.Machine) { m.MACs = []fleet.MAC{{2}} },
 			Off, "belongs to another machine",
 		},
 	} {
-		m := machineOf(t, r)
+		m := bmctest.MachineOf(t, r)
 		c.change(&m)
 		if got := do(t, m, c.a); !strings.Contains(got.Error, c.want) || strings.Contains(got.Error, "secret") {
 			t.Errorf("%s: %+v, want an error with %q", what, got, c.want)
@@ -194,7 +160,7 @@ func testRedfishErrorsSayWhatToDo(t *testing.T, p personality.Name) {
 }
 
 func TestPortWithoutRedfishSaysWhatToDo(t *testing.T) {
-	m := machineOf(t, newRedfishServer(t, personality.DGX))
+	m := bmctest.MachineOf(t, bmctest.NewRedfishServer(t, personality.DGX))
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer plain.Close()
 	m.BMC.Port = plain.Listener.Addr().(*net.TCPAddr).Port
@@ -217,11 +183,11 @@ func TestCertificatesThatAreNotTrustedYetAreRead(t *testing.T) {
 }
 
 func testCertificatesThatAreNotTrustedYetAreRead(t *testing.T, p personality.Name) {
-	r := newRedfishServer(t, p)
-	trusted := machineOf(t, r)
+	r := bmctest.NewRedfishServer(t, p)
+	trusted := bmctest.MachineOf(t, r)
 	fresh := trusted
 	fresh.BMC.Certificate, fresh.BMC.User = "", ""
-	for want, m := range map[string]Machine{"": trusted, r.Fingerprint(): fresh} {
+	for want, m := range map[string]bmc.Machine{"": trusted, r.Fingerprint(): fresh} {
 		if got := do(t, m, Certificate); got != (Result{Node: "n1", Certificate: want}) {
 			t.Errorf("got %+v, want the certificate %q", got, want)
 		}
@@ -237,7 +203,7 @@ func TestBMCThatDoesNothingIsNotBelieved(t *testing.T) {
 func testBMCThatDoesNothingIsNotBelieved(t *testing.T, p personality.Name) {
 	r, m := newVirtualBMC(t, p)
 	r.On, r.Lies = true, true
-	got := NewSwitch("").Do(t.Context(), []Machine{m}, Off, nil)[0]
+	got := NewSwitch("").Do(t.Context(), []bmc.Machine{m}, Off, nil)[0]
 	if got.State != StateOn || !strings.Contains(got.Error, "still on") {
 		t.Errorf("off: %+v, want that it is still on", got)
 	}
@@ -250,12 +216,12 @@ func testSlowBMCs(t *testing.T) {
 	r.Hangs = true
 	r, later := newVirtualBMC(t, personality.DGX)
 	r.HangsLater = true
-	var good []Machine
+	var good []bmc.Machine
 	for _, p := range personality.All() {
 		r, m := newVirtualBMC(t, p)
 		r.On, good = true, append(good, m)
 	}
-	var machines []Machine
+	var machines []bmc.Machine
 	for i := range 200 {
 		m := good[i%len(good)]
 		switch i % 40 {
@@ -303,14 +269,14 @@ func testMoreBMCsHang(t *testing.T) {
 }
 
 // behind returns n machines that share a server, each at an address of its own.
-func behind(t *testing.T, r *redfish.Server, n int) []Machine {
+func behind(t *testing.T, r *redfish.Server, n int) []bmc.Machine {
 	t.Helper()
-	return copiesOf(machineOf(t, r), n)
+	return copiesOf(bmctest.MachineOf(t, r), n)
 }
 
 // copiesOf returns n copies of a machine, each at an address of its own.
-func copiesOf(m Machine, n int) []Machine {
-	machines := slices.Repeat([]Machine{m}, n)
+func copiesOf(m bmc.Machine, n int) []bmc.Machine {
+	machines := slices.Repeat([]bmc.Machine{m}, n)
 	for i := range machines {
 		machines[i].BMC.Address = netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i)})
 	}
@@ -318,7 +284,7 @@ func copiesOf(m Machine, n int) []Machine {
 }
 
 func TestMachinesThatShutDownDoNotHoldUpOthers(t *testing.T) {
-	r := newRedfishServer(t, personality.IDRAC)
+	r := bmctest.NewRedfishServer(t, personality.IDRAC)
 	machines := behind(t, r, maxRequests+1)
 	r.Lies = true
 	r.Before = func(string) { r.On = len(r.Resets) < len(machines) } // none goes off until all were asked to
@@ -330,13 +296,13 @@ func TestMachinesThatShutDownDoNotHoldUpOthers(t *testing.T) {
 }
 
 func TestOnlySwitchingWaitsForMachinesThatAreSwitching(t *testing.T) {
-	r := newRedfishServer(t, personality.IDRAC)
+	r := bmctest.NewRedfishServer(t, personality.IDRAC)
 	r.On, r.Lies = true, true
 	machines := behind(t, r, 2)
 	s := NewSwitch("")
 	s.slots, s.switching = semaphore.NewWeighted(1), semaphore.NewWeighted(1)
 	asked, ended := make(chan struct{}, 2), make(chan struct{})
-	s.Stopping = func(context.Context, Machine) { asked <- struct{}{} }
+	s.Stopping = func(context.Context, bmc.Machine) { asked <- struct{}{} }
 	first, cancel := context.WithCancel(t.Context())
 	go func() { defer close(ended); s.Do(first, machines[:1], Soft, nil) }()
 	<-asked

@@ -5,35 +5,38 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/bmc/console"
+	"github.com/samara-hpc/samara/internal/bmc/redfish"
 )
 
 // check implements checker. It chooses as the actions and the console do.
 func (r *redfishBMC) check(ctx context.Context, c *Check) error {
-	manager, _ := r.manager(ctx) // only to name it
-	model := withPrefix(cmp.Or(r.client.Service.Vendor, r.system.Manufacturer), manager.Model)
+	manager, _ := r.Manager(ctx) // only to name it
+	model := withPrefix(cmp.Or(r.Service().Vendor, r.System.Manufacturer), manager.Model)
 	c.BMC = model + " " + strings.TrimPrefix(manager.FirmwareVersion, manager.Model)
-	c.System, c.Reason = r.system.id(), r.reason
-	if r.sessionsTaken {
+	c.System, c.Reason = r.System.ID(), r.Reason
+	if r.SessionsTaken {
 		c.Warnings = append(c.Warnings, "all sessions of its BMC are taken, so each request has the password; "+
 			"end the sessions of other programs in the BMC")
 	}
 	r.checkActions(ctx, c)
 	r.checkBoot(ctx, c)
-	if route, err := r.console(ctx); err != nil {
+	if route, err := console.FindRoute(ctx, r.Session); err != nil {
 		c.Problems = append(c.Problems, err.Error())
 	} else {
 		c.Console = route.String()
 	}
-	if err := r.checkNamedSystem(ctx); err != nil {
+	if err := r.CheckNamedSystem(ctx); err != nil {
 		return err
 	}
-	if r.withMAC(ctx, []*system{r.system}) != nil {
+	if r.WithMAC(ctx, []*redfish.System{r.System}) != nil {
 		return nil
 	}
-	if err := r.checkInterfaces(ctx); err != nil {
+	if err := r.CheckInterfaces(ctx); err != nil {
 		return err
 	}
-	c.Warnings = append(c.Warnings, cmp.Or(warningOf(r.machine, r.identityErr),
+	c.Warnings = append(c.Warnings, cmp.Or(warningOf(r.Machine, r.IdentityErr),
 		"its BMC shows no MAC address of the node, so a wrong --bmc-address is not noticed"))
 	return ctx.Err()
 }
@@ -42,7 +45,7 @@ func (r *redfishBMC) check(ctx context.Context, c *Check) error {
 func withPrefix(maker, model string) string { return maker + " " + strings.TrimPrefix(model, maker) }
 
 func (r *redfishBMC) checkActions(ctx context.Context, c *Check) {
-	if r.system.Actions.Reset.Target == "" {
+	if r.System.Actions.Reset.Target == "" {
 		c.Problems = append(c.Problems, r.errNoReset().Error())
 		return
 	}
@@ -56,7 +59,7 @@ func (r *redfishBMC) checkActions(ctx context.Context, c *Check) {
 		resetType, ok := allowed.choose(a)
 		if !ok {
 			c.Problems = append(c.Problems, fmt.Sprintf("its BMC does not allow %s, which %q needs; update its firmware, "+
-				"or use IPMI: samara node set %s --bmc-driver lanplus", resetType, a, r.machine.Node))
+				"or use IPMI: samara node set %s --bmc-driver lanplus", resetType, a, r.Machine.Node))
 			continue
 		}
 		c.Actions[a] = strings.Replace(resetType, offThenOn, "ForceOff, then "+on, 1)
@@ -68,7 +71,7 @@ func (r *redfishBMC) checkActions(ctx context.Context, c *Check) {
 
 func (r *redfishBMC) checkBoot(ctx context.Context, c *Check) {
 	overrides := r.overrides(ctx)
-	if len(overrides) == 0 || r.system.Boot.Target == nil && overrides[0].at == r.system.link {
+	if len(overrides) == 0 || r.System.Boot.Target == nil && overrides[0].at == r.System.Link {
 		c.Warnings = append(c.Warnings, "its BMC offers no boot from the network; put the network first in the boot order")
 		return
 	}
@@ -82,11 +85,11 @@ func (r *redfishBMC) checkBoot(ctx context.Context, c *Check) {
 	}
 	if o.URL != "" {
 		c.Boot += ", from " + o.URL
-	} else if r.machine.BootURL != "" {
+	} else if r.Machine.BootURL != "" {
 		c.Warnings = append(c.Warnings, "its BMC cannot set the URL of UEFI HTTP boot; "+
 			"the DHCP server of its network must name the loader for PXE")
 	}
-	if o.at != r.system.link {
+	if o.at != r.System.Link {
 		c.Boot += ", in the settings object"
 	}
 }

@@ -12,14 +12,16 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
-func checkOf(t *testing.T, m Machine) Check {
+func checkOf(t *testing.T, m bmc.Machine) Check {
 	t.Helper()
-	return NewSwitch("").Check(t.Context(), []Machine{m}, nil)[0]
+	return NewSwitch("").Check(t.Context(), []bmc.Machine{m}, nil)[0]
 }
 
 // changes returns the requests that may have changed something other than a session.
@@ -47,22 +49,22 @@ func addHost(r *redfish.Server, mac string) string {
 func TestOnlyTheHostIsSwitched(t *testing.T) {
 	const board = "GET /redfish/v1/Systems/HGX_Baseboard_0"
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		for what, change := range map[string]func(*redfish.Server, *Machine){
-			"a node without MAC addresses": func(_ *redfish.Server, m *Machine) { m.MACs = nil },
-			"a GPU board that is busy":     func(r *redfish.Server, _ *Machine) { r.Fail[board] = 503 },
-			"a GPU board that hangs":       func(r *redfish.Server, _ *Machine) { r.Fail[board] = 0 },
-			"another host":                 func(r *redfish.Server, _ *Machine) { addHost(r, "00:00:5e:00:53:02") },
-			"another host that is busy":    func(r *redfish.Server, _ *Machine) { r.Fail["GET "+addHost(r, "")] = 503 },
-			"a DPU with the node's MAC address": func(r *redfish.Server, _ *Machine) {
+		for what, change := range map[string]func(*redfish.Server, *bmc.Machine){
+			"a node without MAC addresses": func(_ *redfish.Server, m *bmc.Machine) { m.MACs = nil },
+			"a GPU board that is busy":     func(r *redfish.Server, _ *bmc.Machine) { r.Fail[board] = 503 },
+			"a GPU board that hangs":       func(r *redfish.Server, _ *bmc.Machine) { r.Fail[board] = 0 },
+			"another host":                 func(r *redfish.Server, _ *bmc.Machine) { addHost(r, "00:00:5e:00:53:02") },
+			"another host that is busy":    func(r *redfish.Server, _ *bmc.Machine) { r.Fail["GET "+addHost(r, "")] = 503 },
+			"a DPU with the node's MAC address": func(r *redfish.Server, _ *bmc.Machine) {
 				r.Resources[addHost(r, redfish.MAC)]["SystemType"] = "DPU"
 			},
-			"a system without a reset action": func(r *redfish.Server, m *Machine) {
+			"a system without a reset action": func(r *redfish.Server, m *bmc.Machine) {
 				delete(r.Resources[addHost(r, "")], "Actions")
 				m.MACs = nil
 			},
 		} {
-			r := newRedfishServer(t, p)
-			m := machineOf(t, r)
+			r := bmctest.NewRedfishServer(t, p)
+			m := bmctest.MachineOf(t, r)
 			change(r, &m)
 			for _, step := range []struct {
 				a    Action
@@ -81,9 +83,9 @@ func TestOnlyTheHostIsSwitched(t *testing.T) {
 
 func TestTwoHostsAreToldApart(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		other, id := addHost(r, ""), path.Base(r.System)
-		m := machineOf(t, r)
+		m := bmctest.MachineOf(t, r)
 		m.MACs = []fleet.MAC{{2}}
 		refused := func(what, want string) {
 			t.Helper()
@@ -110,7 +112,7 @@ func TestTwoHostsAreToldApart(t *testing.T) {
 
 		clear(r.Fail)
 		delete(r.Resources[r.System], "SerialConsole")
-		if _, err := openConsole(t, m, ConsoleOptions{}); err == nil || !strings.Contains(err.Error(), "several hosts") {
+		if _, err := openConsole(t, m, bmc.ConsoleOptions{}); err == nil || !strings.Contains(err.Error(), "several hosts") {
 			t.Errorf("a console that may be the other host's: %v", err)
 		}
 	})
@@ -119,11 +121,11 @@ func TestTwoHostsAreToldApart(t *testing.T) {
 func TestNeighbourIsNotSwitchedOffByItsID(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
 		for _, mac := range []string{"", "00:00:5e:00:53:02"} {
-			r := newRedfishServer(t, p)
+			r := bmctest.NewRedfishServer(t, p)
 			r.On = true
 			r.Resources[r.System]["EthernetInterfaces"] = r.Add(r.System+"/EthernetInterfaces", "3",
 				redfish.Object{"MACAddress": redfish.MAC})
-			m, id := machineOf(t, r), path.Base(r.System)
+			m, id := bmctest.MachineOf(t, r), path.Base(r.System)
 			m.BMC.System = path.Base(addHost(r, mac))
 			cure := "samara node set n1 --bmc-system " + id
 			for _, a := range []Action{Off, Soft, Cycle, Reset} {
@@ -131,7 +133,7 @@ func TestNeighbourIsNotSwitchedOffByItsID(t *testing.T) {
 					t.Errorf("%s: got %+v, want the cure %q", a, got, cure)
 				}
 			}
-			if _, err := openConsole(t, m, ConsoleOptions{}); err == nil || !strings.HasSuffix(err.Error(), cure) {
+			if _, err := openConsole(t, m, bmc.ConsoleOptions{}); err == nil || !strings.HasSuffix(err.Error(), cure) {
 				t.Errorf("the console: got %v, want the cure %q", err, cure)
 			}
 			got := checkOf(t, m)
@@ -152,7 +154,7 @@ func TestNeighbourIsNotSwitchedOffByItsID(t *testing.T) {
 
 func TestBusyHostIsNotMistakenForAnotherSystem(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		delete(r.Resources[addHost(r, "")], "Actions")
 		r.Fail["GET "+r.System] = http.StatusServiceUnavailable
 		r.Before = func(line string) {
@@ -160,7 +162,7 @@ func TestBusyHostIsNotMistakenForAnotherSystem(t *testing.T) {
 				clear(r.Fail)
 			}
 		}
-		if got := do(t, machineOf(t, r), Status); got != (Result{Node: "n1", State: StateOff}) {
+		if got := do(t, bmctest.MachineOf(t, r), Status); got != (Result{Node: "n1", State: StateOff}) {
 			t.Errorf("got %+v, want off", got)
 		}
 	})
@@ -168,10 +170,10 @@ func TestBusyHostIsNotMistakenForAnotherSystem(t *testing.T) {
 
 func TestCardThatTheBMCDoesNotKnow(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		r.On = true
-		listInterfaces(r)
-		m := machineOf(t, r)
+		bmctest.ListInterfaces(r)
+		m := bmctest.MachineOf(t, r)
 		m.MACs = []fleet.MAC{{2}}
 		cure := "samara node set n1 --bmc-system " + path.Base(r.System)
 		if got := do(t, m, Off); !strings.HasSuffix(got.Error, cure) || !r.On {
@@ -202,10 +204,10 @@ func TestResetTypesAreThoseThatTheBMCAllows(t *testing.T) {
 			{"On ForceOff PowerCycle", Reset, "PowerCycle"},
 			{"On ForceRestart", Cycle, "ForceRestart"},
 		} {
-			r := newRedfishServer(t, p)
+			r := bmctest.NewRedfishServer(t, p)
 			r.On = true
 			r.Allow(strings.Fields(c.allowed)...)
-			got := do(t, machineOf(t, r), c.a)
+			got := do(t, bmctest.MachineOf(t, r), c.a)
 			if sent := strings.Join(r.Resets, " "); got.Error != "" || sent != c.want || r.Booted.Target != "Pxe" {
 				t.Errorf("%s with %s: %+v after %q, from %+v; want %q, and PXE", c.a, c.allowed, got, sent, r.Booted, c.want)
 			}
@@ -215,20 +217,21 @@ func TestResetTypesAreThoseThatTheBMCAllows(t *testing.T) {
 
 func TestCycleDoesNotLeaveAMachineOff(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		r.On = true
 		r.Allow("On", "ForceOff")
 		ctx, cancel := context.WithCancel(t.Context())
 		r.Switch = func(bool, redfish.Boot) { cancel() }
 		s := NewSwitch("")
 		s.poll = 20 * time.Millisecond
-		s.Do(ctx, []Machine{machineOf(t, r)}, Cycle, nil)
+		s.Do(ctx, []bmc.Machine{bmctest.MachineOf(t, r)}, Cycle, nil)
 		if got := strings.Join(r.Resets, " "); got != "ForceOff On" {
 			t.Errorf("the caller has left after the first request, and the BMC got %q", got)
 		}
 
 		r.Allow("ForceOff")
-		if got := do(t, machineOf(t, r), Cycle); got.State != StateOff || !strings.Contains(got.Error, "not on again") {
+		got := do(t, bmctest.MachineOf(t, r), Cycle)
+		if got.State != StateOff || !strings.Contains(got.Error, "not on again") {
 			t.Errorf("a BMC that refuses On: %+v, want to be told that the machine is off", got)
 		}
 	})
@@ -236,10 +239,10 @@ func TestCycleDoesNotLeaveAMachineOff(t *testing.T) {
 
 func TestOnlyAnOrderToStayOffStopsACycleHalfway(t *testing.T) {
 	for veto, want := range map[error]string{ErrStayOff: "ForceOff", errors.New("aborted"): "ForceOff On"} {
-		r := newRedfishServer(t, personality.DGX)
+		r := bmctest.NewRedfishServer(t, personality.DGX)
 		r.On = true
 		r.Allow("On", "ForceOff")
-		m, asked := machineOf(t, r), 0
+		m, asked := bmctest.MachineOf(t, r), 0
 		m.Veto = func() error {
 			if asked++; asked == 1 {
 				return nil
@@ -255,8 +258,8 @@ func TestOnlyAnOrderToStayOffStopsACycleHalfway(t *testing.T) {
 
 func TestBootModeFollowsTheMachine(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
-		m := machineOf(t, r)
+		r := bmctest.NewRedfishServer(t, p)
+		m := bmctest.MachineOf(t, r)
 		m.BootMode, m.BootURL = fleet.BootLegacy, "http://10.1.0.1/loader"
 		want := redfish.Boot{Enabled: "Once", Target: "Pxe"}
 		if p == personality.Supermicro || p == personality.DGX { // for the others it is a setting of the BIOS, or absent
@@ -270,9 +273,9 @@ func TestBootModeFollowsTheMachine(t *testing.T) {
 
 func TestHTTPBootCountsOnlyWithItsURL(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		r.Resources[r.System]["Boot"].(redfish.Object)["HttpBootUri"] = ""
-		m := machineOf(t, r)
+		m := bmctest.MachineOf(t, r)
 		m.BootURL = "http://10.1.0.1/loader"
 		want := m.BootURL
 		if p == personality.XCC || p == personality.OpenBMC { // which do not allow UefiHttp
@@ -290,8 +293,8 @@ func TestHTTPBootCountsOnlyWithItsURL(t *testing.T) {
 
 func TestCheckSaysWhatWouldBeUsed(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
-		got, use := checkOf(t, machineOf(t, r)), wanted(p)
+		r := bmctest.NewRedfishServer(t, p)
+		got, use := checkOf(t, bmctest.MachineOf(t, r)), wanted(p)
 		want := Check{
 			Node: "n1", Protocol: "redfish", BMC: got.BMC, State: StateOff,
 			System: use.system, Reason: got.Reason, Boot: use.boot, Console: use.console,
@@ -308,7 +311,7 @@ func TestCheckSaysWhatWouldBeUsed(t *testing.T) {
 		r.Resources[r.Manager]["FirmwareVersion"] = "1\x1b[2J"
 		r.Protocol("IPMI")["ProtocolEnabled"], r.Protocol("SSH")["ProtocolEnabled"] = false, false
 		delete(r.Resources[r.System], "SerialConsole")
-		got = checkOf(t, machineOf(t, r))
+		got = checkOf(t, bmctest.MachineOf(t, r))
 		if len(got.Problems) != 2 || !strings.Contains(got.Problems[0], "GracefulShutdown") ||
 			!strings.Contains(got.Problems[1], "IPMI over LAN") || strings.Contains(got.BMC, "\x1b") {
 			t.Errorf("got %+v, want the problems of soft and of the console, and no control character", got)

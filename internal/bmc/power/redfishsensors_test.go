@@ -7,17 +7,20 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 )
 
-func redfishSensors(t *testing.T, r *redfish.Server, events int) Sensors {
+func redfishSensors(t *testing.T, r *redfish.Server, events int) sensors.Sensors {
 	t.Helper()
 	r.Requests = nil
-	return NewSwitch("").Sensors(t.Context(), []Machine{machineOf(t, r)}, events, nil)[0]
+	return NewSwitch("").Sensors(t.Context(), []bmc.Machine{bmctest.MachineOf(t, r)}, events, nil)[0]
 }
 
-func readingsText(s Sensors) string {
+func readingsText(s sensors.Sensors) string {
 	var all []string
 	for _, r := range s.Readings {
 		value := "-"
@@ -29,7 +32,7 @@ func readingsText(s Sensors) string {
 	return strings.Join(all, "; ")
 }
 
-func eventsText(s Sensors) string {
+func eventsText(s sensors.Sensors) string {
 	var all []string
 	for _, e := range s.Events {
 		all = append(all, e.Message)
@@ -41,7 +44,7 @@ func TestRedfishSensorsAreRead(t *testing.T) {
 	const want = "temperature Inlet Temp 21 C ok; temperature CPU Temp 88 C warning; " +
 		"fan Fan 1 6000 RPM ok; fan Fan 2 - RPM critical; power Total Power 450 W ok"
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		for _, r.NoQueries = range []bool{false, true} {
 			got := redfishSensors(t, r, 5)
 			if readingsText(got) != want || got.Error != "" || len(got.Warnings)+len(got.Events) > 0 {
@@ -56,7 +59,7 @@ func TestRedfishSensorsAreRead(t *testing.T) {
 
 func TestSensorsInSubsystemsAndMetrics(t *testing.T) {
 	type object = redfish.Object
-	r := newRedfishServer(t, personality.IDRAC)
+	r := bmctest.NewRedfishServer(t, personality.IDRAC)
 	c := r.Resources[r.Chassis]
 	clear(c)
 	inlet := object{"DataSourceUri": r.Chassis + "/Sensors/Inlet", "Reading": 20.5}
@@ -76,16 +79,16 @@ func TestSensorsInSubsystemsAndMetrics(t *testing.T) {
 }
 
 func TestSensorsThatAreNotReadAreReported(t *testing.T) {
-	r := newRedfishServer(t, personality.OpenBMC)
+	r := bmctest.NewRedfishServer(t, personality.OpenBMC)
 	r.NoQueries = true
-	for i := range 2 * maxSensorRequests {
+	for i := range 2 * sensors.MaxSensorRequests {
 		r.AddSensor(r.Chassis, fmt.Sprint("Temp_", i), "Temp", "Temperature", 30, "OK")
 	}
 	got := redfishSensors(t, r, 0)
-	if len(got.Readings) == 0 || len(got.Warnings) != 1 || len(r.Requests) > maxSensorRequests+10 {
+	if len(got.Readings) == 0 || len(got.Warnings) != 1 || len(r.Requests) > sensors.MaxSensorRequests+10 {
 		t.Errorf("got %d readings and %q after %d requests", len(got.Readings), got.Warnings, len(r.Requests))
 	}
-	r = newRedfishServer(t, personality.ILO)
+	r = bmctest.NewRedfishServer(t, personality.ILO)
 	r.Fail["GET "+r.Chassis+"/Power"] = http.StatusInternalServerError
 	r.Fail["GET "+r.Log] = http.StatusForbidden
 	if got := redfishSensors(t, r, 1); len(got.Readings) != 4 || len(got.Warnings) != 2 || got.Error != "" {
@@ -99,7 +102,7 @@ func TestSensorsThatAreNotReadAreReported(t *testing.T) {
 
 func TestLastEventsAreFound(t *testing.T) {
 	personality.Each(t, func(t *testing.T, p personality.Name) {
-		r := newRedfishServer(t, p)
+		r := bmctest.NewRedfishServer(t, p)
 		for _, c := range []struct {
 			entries   int
 			noQueries bool
@@ -118,7 +121,7 @@ func TestLastEventsAreFound(t *testing.T) {
 			if eventsText(got) != c.want || len(got.Warnings) > 0 || len(r.Requests) > 40 {
 				t.Fatalf("%+v: got %s and %q after %d requests", c, eventsText(got), got.Warnings, len(r.Requests))
 			}
-			if e := got.Events[0]; e.Severity != HealthCritical || e.Time.Year() != 2026 {
+			if e := got.Events[0]; e.Severity != sensors.HealthCritical || e.Time.Year() != 2026 {
 				t.Errorf("got %+v, want its severity and time", e)
 			}
 		}
@@ -126,7 +129,7 @@ func TestLastEventsAreFound(t *testing.T) {
 }
 
 func TestOldEventsAreNotShownAsTheLast(t *testing.T) {
-	r := newRedfishServer(t, personality.DGX)
+	r := bmctest.NewRedfishServer(t, personality.DGX)
 	r.NoQueries = true
 	for range 3000 {
 		r.Logs("OK", "old")
@@ -137,7 +140,7 @@ func TestOldEventsAreNotShownAsTheLast(t *testing.T) {
 }
 
 func TestEventsAreReadable(t *testing.T) {
-	r := newRedfishServer(t, personality.DGX)
+	r := bmctest.NewRedfishServer(t, personality.DGX)
 	r.Logs("OK", "Sensor_Number : 7, Event_Dir : Assertion event, Event_Type : Failure detected, Sensor_Type : Fan, ")
 	r.Logs("OK", "a\x1b]0;title\a\r\nb\u009b\u202e")
 	r.Logs("OK", strings.Repeat("x", 10000))
@@ -146,7 +149,7 @@ func TestEventsAreReadable(t *testing.T) {
 	}
 	slices.Reverse(r.Events[:2])
 	want := "Fan 7: Failure detected (Assertion event); a\ufffd]0;title\ufffd b\ufffd\ufffd; " +
-		strings.Repeat("x", maxText)
+		strings.Repeat("x", bmc.MaxText)
 	if got := eventsText(redfishSensors(t, r, 5)); got != want {
 		t.Errorf("got %.200q, want %.200q", got, want)
 	}

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 )
@@ -17,12 +19,12 @@ import (
 type flaw func(bmc http.Handler, w http.ResponseWriter, q *http.Request)
 
 // flawedBMC returns a BMC, and a machine that reaches it through a flaw.
-func flawedBMC(t *testing.T, f flaw) (*redfish.Server, Machine) {
+func flawedBMC(t *testing.T, f flaw) (*redfish.Server, bmc.Machine) {
 	t.Helper()
-	r := newRedfishServer(t, personality.Supermicro)
+	r := bmctest.NewRedfishServer(t, personality.Supermicro)
 	front := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { f(r, w, q) }))
 	t.Cleanup(front.Close)
-	return r, machineOf(t, &redfish.Server{Server: front})
+	return r, bmctest.MachineOf(t, &redfish.Server{Server: front})
 }
 
 func redirectsToSlash(status int) flaw {
@@ -113,7 +115,7 @@ func TestReadingsThatAreTextAreNotTakenForZero(t *testing.T) {
 		}
 	}))
 	const want = "temperature Inlet 23.5 C; temperature Outside 0 C; fan Fan - RPM critical; power Total Power 450 W ok"
-	if got := readingsText(NewSwitch("").Sensors(t.Context(), []Machine{m}, 0, nil)[0]); got != want {
+	if got := readingsText(NewSwitch("").Sensors(t.Context(), []bmc.Machine{m}, 0, nil)[0]); got != want {
 		t.Errorf("got %s,\nwant %s", got, want)
 	}
 }

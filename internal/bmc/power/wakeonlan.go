@@ -14,11 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // A wakeOnLAN is a machine without a BMC, which a packet can switch on.
-type wakeOnLAN struct{ machine Machine }
+type wakeOnLAN struct{ machine bmc.Machine }
 
 // state returns "": nobody answers.
 func (wakeOnLAN) state(context.Context) (State, error) { return "", nil }
@@ -58,7 +59,7 @@ func (w wakeOnLAN) act(ctx context.Context, a Action, _ bool) error {
 	return nil
 }
 
-func (wakeOnLAN) close() {}
+func (wakeOnLAN) Close() {}
 
 // allMachinesOn returns the address that reaches every machine of a subnet. IPv6 has no broadcast, so that is the
 // multicast group of all nodes (RFC 4291, 2.7.1) on the interface that this machine has in the subnet.

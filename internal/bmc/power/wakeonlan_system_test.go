@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 )
 
 // cableToSleeper moves the test's goroutine into a new network namespace, where it has an address. It returns the
@@ -58,7 +59,7 @@ func cableToSleeper(t *testing.T, address string) *net.UDPConn {
 func TestWakeOnLANReachesAnIPv6Link(t *testing.T) {
 	conn := cableToSleeper(t, "fd77::1/64")
 	wake := func(subnet string) error {
-		m := Machine{MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, Subnet: netip.MustParsePrefix(subnet)}
+		m := bmc.Machine{MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, Subnet: netip.MustParsePrefix(subnet)}
 		return wakeOnLAN{m}.act(t.Context(), On, true)
 	}
 	packet, n := make([]byte, 200), 0

@@ -1,6 +1,7 @@
 package power
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"sync"
@@ -10,22 +11,24 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/test/fakes/bmctest"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 )
 
 // wantOverrideWarning switches a machine on, and expects some words in the result, at Started and in the next check.
-func wantOverrideWarning(t *testing.T, m Machine, words string) *Switch {
+func wantOverrideWarning(t *testing.T, m bmc.Machine, words string) *Switch {
 	t.Helper()
 	s, started := NewSwitch(""), ""
-	s.poll, s.Started = time.Millisecond, func(_ Machine, _ time.Time, warning string) { started = warning }
-	got := s.Do(t.Context(), []Machine{m}, On, nil)[0]
+	s.poll, s.Started = time.Millisecond, func(_ bmc.Machine, _ time.Time, warning string) { started = warning }
+	got := s.Do(t.Context(), []bmc.Machine{m}, On, nil)[0]
 	if got.State != StateOn || got.Error != "" || !strings.Contains(got.Warning, words) || started != got.Warning ||
 		strings.Contains(got.Warning, m.BMC.Address.String()) {
 		t.Errorf("got %+v and %q at the start, want on with a warning of %q", got, started, words)
 	}
-	check := s.Check(t.Context(), []Machine{m}, nil)[0]
+	check := s.Check(t.Context(), []bmc.Machine{m}, nil)[0]
 	if !strings.Contains(strings.Join(check.Warnings, "\n"), words) || !strings.Contains(check.Boot, "warning") {
 		t.Errorf("the check gives %+v, want a warning of %q", check, words)
 	}
@@ -33,16 +36,16 @@ func wantOverrideWarning(t *testing.T, m Machine, words string) *Switch {
 }
 
 func TestFailedOverrideByRedfishIsAWarning(t *testing.T) {
-	refuses := func(r *redfish.Server, _ *Machine) {
+	refuses := func(r *redfish.Server, _ *bmc.Machine) {
 		for at := range r.Resources {
 			r.Fail["PATCH "+at] = http.StatusBadRequest
 		}
 	}
 	var tests sync.WaitGroup
-	for words, change := range map[string]func(*redfish.Server, *Machine){
+	for words, change := range map[string]func(*redfish.Server, *bmc.Machine){
 		"failed (400 Bad Request: The request": refuses,
-		"not kept it), so the machine":         func(r *redfish.Server, _ *Machine) { r.DropsOverride = true },
-		"cannot be verified (500": func(r *redfish.Server, _ *Machine) {
+		"not kept it), so the machine":         func(r *redfish.Server, _ *bmc.Machine) { r.DropsOverride = true },
+		"cannot be verified (500": func(r *redfish.Server, _ *bmc.Machine) {
 			r.Before = func(line string) {
 				clear(r.Fail)
 				if r.Next.Target != "" && strings.HasPrefix(line, "GET ") {
@@ -52,15 +55,15 @@ func TestFailedOverrideByRedfishIsAWarning(t *testing.T) {
 		},
 	} {
 		test := func(t *testing.T, p personality.Name) {
-			r := newRedfishServer(t, p)
-			m := machineOf(t, r)
+			r := bmctest.NewRedfishServer(t, p)
+			m := bmctest.MachineOf(t, r)
 			change(r, &m)
 			s := wantOverrideWarning(t, m, words)
 
 			clear(r.Fail)
 			r.DropsOverride, r.Before = false, nil
-			got := s.Do(t.Context(), []Machine{m}, Reset, nil)[0]
-			if check := s.Check(t.Context(), []Machine{m}, nil)[0]; got.Warning != "" || check.Warnings != nil {
+			got := s.Do(t.Context(), []bmc.Machine{m}, Reset, nil)[0]
+			if check := s.Check(t.Context(), []bmc.Machine{m}, nil)[0]; got.Warning != "" || check.Warnings != nil {
 				t.Errorf("once the override works: got %+v and the warnings %q", got, check.Warnings)
 			}
 		}
@@ -73,8 +76,8 @@ func TestFailedOverrideByRedfishIsAWarning(t *testing.T) {
 
 func TestFallbackFromHTTPBootToPXEIsAWarning(t *testing.T) {
 	t.Parallel()
-	r := newRedfishServer(t, personality.DGX)
-	m := machineOf(t, r)
+	r := bmctest.NewRedfishServer(t, personality.DGX)
+	m := bmctest.MachineOf(t, r)
 	m.BootURL, r.DropsURL = "http://10.1.0.1/loader", true
 	wantOverrideWarning(t, m, "so the machine boots by PXE")
 }
@@ -88,7 +91,7 @@ func TestFailedOverrideByIPMIIsAWarning(t *testing.T) {
 		"but not kept": {BootFlags: &types.BootOptionParam_BootFlags{
 			BIOSBootType: types.BIOSBootTypeEFI, BootDeviceSelector: types.BootDeviceSelectorForcePXE}},
 	} {
-		eachVersion(t, func(t *testing.T, b *ipmi.Server, m Machine) {
+		bmctest.EachVersion(t, func(t *testing.T, b *ipmi.Server, m bmc.Machine) {
 			b.SetFaults(faults)
 			wantOverrideWarning(t, m, words)
 		})
@@ -96,17 +99,17 @@ func TestFailedOverrideByIPMIIsAWarning(t *testing.T) {
 }
 
 func TestMACAddressesThatCannotBeComparedAreAWarning(t *testing.T) {
-	r := newRedfishServer(t, personality.IDRAC)
+	r := bmctest.NewRedfishServer(t, personality.IDRAC)
 	r.On, r.Fail["GET "+r.System+"/EthernetInterfaces"] = true, http.StatusInternalServerError
 	const want = "MAC addresses cannot be read (500"
-	if got := do(t, machineOf(t, r), Off); got.State != StateOff || !strings.Contains(got.Warning, want) {
+	if got := do(t, bmctest.MachineOf(t, r), Off); got.State != StateOff || !strings.Contains(got.Warning, want) {
 		t.Errorf("got %+v, want off with a warning of %q", got, want)
 	}
 }
 
 func TestWarningHasNoPassword(t *testing.T) {
-	m := Machine{BMC: fleet.BMC{Password: fleet.Secret("hunter2")}}
-	if got := warningOf(m, statusError{400, "not for hunter2"}); got != "400 Bad Request: not for ***" {
+	m := bmc.Machine{BMC: fleet.BMC{Password: fleet.Secret("hunter2")}}
+	if got := warningOf(m, errors.New("400 Bad Request: not for hunter2")); got != "400 Bad Request: not for ***" {
 		t.Errorf("got %q", got)
 	}
 }

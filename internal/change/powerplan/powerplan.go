@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -28,7 +29,7 @@ func Unconfirmed(state fleet.State, node string, spared bool) (_ power.Result, c
 		return power.Result{Node: node, State: StateRebooting}, false
 	case err == nil && !state.Netboots(n): // it may run jobs all the same
 		const external = "another server boots it; to switch it off and on all the same: samara power cycle "
-		return power.Result{Node: node, Error: external + node, Cause: external + power.AnyNodes}, false
+		return power.Result{Node: node, Error: external + node, Cause: external + bmc.AnyNodes}, false
 	}
 	return power.Result{}, true
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
@@ -32,14 +34,14 @@ func newUpdateLab(t *testing.T, settings fleet.Settings) *updateLab {
 	for i, n := range slices.Collect(l.State.Nodes()) {
 		n.BMC = fleet.BMC{Driver: fleet.BMCRedfish, Address: netip.AddrFrom4([4]byte{10, 9, 0, byte(i + 1)})}
 		l.apply(fleet.Put(n))
-		l.read(n.Name, func(*power.Hardware) {})
+		l.read(n.Name, func(*hwinventory.Hardware) {})
 		l.boot(n.Name)
 	}
 	return l
 }
 
-func (l *updateLab) read(node string, edit func(*power.Hardware)) {
-	found := power.Hardware{
+func (l *updateLab) read(node string, edit func(*hwinventory.Hardware)) {
+	found := hwinventory.Hardware{
 		Parts: []fleet.Part{
 			{Kind: fleet.PartSystem, Model: strings.ToUpper(node[:1])}, {Kind: fleet.PartBIOS, Firmware: "1"},
 		},
@@ -296,7 +298,7 @@ func TestAFailingWriteShowsAtOnceAndInAnAbort(t *testing.T) {
 
 func TestPowerActionsWarnOfPendingSettings(t *testing.T) {
 	l := newUpdateLab(t, fleet.Settings{})
-	l.read("c1", func(h *power.Hardware) { h.Pending = map[string]string{"NUMA": "Off"} })
+	l.read("c1", func(h *hwinventory.Hardware) { h.Pending = map[string]string{"NUMA": "Off"} })
 	nodes := []string{"c1", "c2"}
 	if got := fmt.Sprint(l.Hazards(power.Cycle, nodes)); !strings.HasPrefix(got, "[c1: a boot by the firmware") {
 		t.Errorf("a power cycle has the warnings %s", got)
@@ -307,28 +309,30 @@ func TestPowerActionsWarnOfPendingSettings(t *testing.T) {
 }
 
 func TestPlansOfUpdates(t *testing.T) {
-	c1 := func(edit func(*power.Hardware)) func(*updateLab) { return func(l *updateLab) { l.read("c1", edit) } }
-	bios, nothing := RolloutRequest{BIOS: true, Select: "c1 c2"}, func(*updateLab) {}
+	c1 := func(edit func(*hwinventory.Hardware)) func(*updateLab) {
+		return func(l *updateLab) { l.read("c1", edit) }
+	}
+	ask, nothing := RolloutRequest{BIOS: true, Select: "c1 c2"}, func(*updateLab) {}
 	for name, c := range map[string]struct {
 		given func(*updateLab)
 		q     RolloutRequest
 		want  string // among the waves, the warnings and the error
 	}{
-		"both differ": {nothing, bios, "[[c1] [c2]]"},
-		"one matches": {c1(func(h *power.Hardware) { h.Settings["SMT"] = "Off" }), bios, "[[c2]]"},
-		"one is off":  {func(l *updateLab) { l.kill("c1") }, bios, "c1: left out; not running"},
+		"both differ": {nothing, ask, "[[c1] [c2]]"},
+		"one matches": {c1(func(h *hwinventory.Hardware) { h.Settings["SMT"] = "Off" }), ask, "[[c2]]"},
+		"one is off":  {func(l *updateLab) { l.kill("c1") }, ask, "c1: left out; not running"},
 		"its own value is pending": {
-			c1(func(h *power.Hardware) { h.Pending = map[string]string{"SMT": "Off"} }), bios, "[[c1] [c2]]"},
+			c1(func(h *hwinventory.Hardware) { h.Pending = map[string]string{"SMT": "Off"} }), ask, "[[c1] [c2]]"},
 		"another value is pending": {
-			c1(func(h *power.Hardware) { h.Pending = map[string]string{"NUMA": "Off"} }), bios, "pending: NUMA=Off"},
-		"the registry forbids it": {c1(func(h *power.Hardware) {
-			h.Registry = power.Registry{"SMT": {Type: "Enumeration", Values: []string{"On", "Disabled"}}}
-		}), bios, "baseline of c1, by the registry"},
-		"no such setting": {c1(func(h *power.Hardware) { h.Settings = map[string]string{"HT": "On"} }),
+			c1(func(h *hwinventory.Hardware) { h.Pending = map[string]string{"NUMA": "Off"} }), ask, "pending: NUMA=Off"},
+		"the registry forbids it": {c1(func(h *hwinventory.Hardware) {
+			h.Registry = bios.Registry{"SMT": {Type: "Enumeration", Values: []string{"On", "Disabled"}}}
+		}), ask, "baseline of c1, by the registry"},
+		"no such setting": {c1(func(h *hwinventory.Hardware) { h.Settings = map[string]string{"HT": "On"} }),
 			RolloutRequest{BIOS: true, Select: "c1"}, "no nodes: c1: BIOS setting SMT cannot be checked"},
 		"the switch is off": {func(l *updateLab) {
 			l.apply(fleet.Put(fleet.ClusterSettings{Services: fleet.Services{BIOSWrite: new(false)}}))
-		}, bios, "--bios-write on"},
+		}, ask, "--bios-write on"},
 		"canaries lack a model": {nothing, RolloutRequest{BIOS: true, Canaries: "c3"}, "[[c3 s1] [c1 c2 s2 s3]]"},
 		"no such entry":         {nothing, RolloutRequest{Firmware: "x", Only: []string{"bmc"}}, "has no such entry"},
 		"an old agent": {func(l *updateLab) { l.reach(fleet.PhaseReady, "c1") },
@@ -351,7 +355,7 @@ func TestOnlyWhatWasShownIsWritten(t *testing.T) {
 		t.Errorf("the plan shows %q", got)
 	}
 	confirmed := q.Confirmed(plan)
-	l.read("c2", func(h *power.Hardware) { h.Settings["SMT"] = "Auto" })
+	l.read("c2", func(h *hwinventory.Hardware) { h.Settings["SMT"] = "Auto" })
 	later, _, _ := l.plan(q)
 	if confirmed.CheckShown(plan) != nil || q.CheckShown(plan) == nil || confirmed.CheckShown(later) == nil {
 		t.Errorf("confirmed: %v; not confirmed: %v; changed since: %v",

@@ -8,13 +8,13 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 )
 
 func TestAnUpdateIsPlannedForWhatDiffersAndCanBeChanged(t *testing.T) {
 	nothing := func(*scenario, *updateLab) {}
 	steps := func(text string) func(*scenario, *updateLab) { return func(s *scenario, _ *updateLab) { s.do(text) } }
-	read := func(edit func(*power.Hardware)) func(*scenario, *updateLab) {
+	read := func(edit func(*hwinventory.Hardware)) func(*scenario, *updateLab) {
 		return func(_ *scenario, l *updateLab) { l.read("c1", edit) }
 	}
 	const onlyOne = "want only one of"
@@ -40,7 +40,7 @@ func TestAnUpdateIsPlannedForWhatDiffersAndCanBeChanged(t *testing.T) {
 		"an old agent":     {steps("health parts="), "bios", "[[c1]]"},
 		"a degraded node":  {steps("degraded, c[1-2] reports image=debian:1"), "bios select=c[1-2]", "[[c2] [c1]]"},
 		"a pending setting with the name of a part": {
-			read(func(h *power.Hardware) { h.Pending = map[string]string{"bios": "2"} }), "firmware=x", "are pending",
+			read(func(h *hwinventory.Hardware) { h.Pending = map[string]string{"bios": "2"} }), "firmware=x", "are pending",
 		},
 	} {
 		s, l, q := newScenario(t), newUpdateLab(t, fleet.Settings{}), RolloutRequest{Select: "c1"}

@@ -18,8 +18,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/console"
-	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
@@ -123,7 +123,7 @@ func (c *Consoles) update(state fleet.State, live []fleet.Controller) {
 		if _, exists := state.Node(name); !exists || console.Owner(state, live, name).ID != c.Self.ID {
 			c.end(name, h)
 		} else {
-			h.SetMachine(power.MachineOf(state, name))
+			h.SetMachine(bmc.MachineOf(state, name))
 			h.always = false
 		}
 	}
@@ -132,7 +132,7 @@ func (c *Consoles) update(state fleet.State, live []fleet.Controller) {
 		if n.BMC.Console == nil || !*n.BMC.Console || console.Owner(state, live, n.Name).ID != c.Self.ID {
 			continue
 		}
-		if power.CheckConsole(power.Machine{BMC: n.BMC}) != nil {
+		if console.Check(bmc.Machine{BMC: n.BMC}) != nil {
 			without = append(without, n.Name)
 			continue
 		}
@@ -147,7 +147,7 @@ func (c *Consoles) update(state fleet.State, live []fleet.Controller) {
 	}
 	if len(without) > 0 && !slices.Equal(without, c.without) {
 		c.Logger.Warn("cannot log the consoles of nodes with bmc.console, such as "+without[0],
-			"node", fleet.FoldNames(without), "err", power.CheckConsole(power.MachineOf(state, without[0])))
+			"node", fleet.FoldNames(without), "err", console.Check(bmc.MachineOf(state, without[0])))
 	}
 	c.without = without
 }
@@ -185,8 +185,8 @@ func (c *Consoles) hold(state fleet.State, node string) (*heldConsole, error) {
 		return nil, err
 	}
 	h := &heldConsole{Console: console.New(console.Config{
-		Controller: c.Self.ID, Machine: power.MachineOf(state, node), Log: log, Slots: c.slots,
-		Options:   power.ConsoleOptions{TakeOver: c.isStale, HostKeys: filepath.Join(c.Dir, "hostkeys")},
+		Controller: c.Self.ID, Machine: bmc.MachineOf(state, node), Log: log, Slots: c.slots,
+		Options:   bmc.ConsoleOptions{TakeOver: c.isStale, HostKeys: filepath.Join(c.Dir, "hostkeys")},
 		Panicked:  func(reason string) { c.Panicked(node, reason) },
 		LogFailed: func(err error) { c.Logger.Error("cannot write the log of a console", "node", node, "err", err) },
 	})}
@@ -231,7 +231,7 @@ func (c *Consoles) read(ctx context.Context, node string, q api.ConsoleQuery, se
 	}
 	state := c.State()
 	if q.Follow {
-		if err := power.CheckConsole(power.MachineOf(state, node)); err != nil {
+		if err := console.Check(bmc.MachineOf(state, node)); err != nil {
 			return fmt.Errorf("%w console of node %s: %w", fleet.ErrInvalid, node, err)
 		}
 	}

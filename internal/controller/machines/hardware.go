@@ -12,6 +12,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -45,6 +48,8 @@ type Hardware struct {
 	// AskLeader has the leader read BMCs, and returns once Inventory has its readings. It fails if no other controller
 	// leads. It may be nil.
 	AskLeader func(context.Context, api.RefreshHardwareRequest, func(api.Progress)) ([]power.Result, error)
+
+	registries bios.RegistryCache
 }
 
 // Routes implements api.Handler.
@@ -71,7 +76,7 @@ func (h *Hardware) record(node string, changes []inventory.Change) {
 }
 
 // read asks the BMC of a node, and stores the result. The error says why it has not read everything.
-func (h *Hardware) read(ctx context.Context, node string, scope power.Scope) error {
+func (h *Hardware) read(ctx context.Context, node string, scope hwinventory.Scope) error {
 	state := h.Store.State()
 	n, err := state.Resolve(node)
 	if err != nil {
@@ -81,7 +86,7 @@ func (h *Hardware) read(ctx context.Context, node string, scope power.Scope) err
 		return errNotReadable
 	}
 	q := inventory.NewRequest(n, h.Inventory.Machine(node), h.Power.journal.Present(node), scope)
-	found, err := h.Power.switches.ReadHardware(ctx, power.MachineOf(state, node), scope)
+	found, err := hwinventory.Read(ctx, h.Power.pacer, &h.registries, bmc.MachineOf(state, node), scope)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -137,7 +142,7 @@ func (h *Hardware) refreshOnLeader(
 func (h *Hardware) refresh(
 	ctx context.Context, r api.RefreshHardwareRequest, progress func(api.Progress),
 ) ([]power.Result, error) {
-	read := func(node string) power.Result { return resultOf(node, "", h.read(ctx, node, power.Everything)) }
+	read := func(node string) power.Result { return resultOf(node, "", h.read(ctx, node, hwinventory.Everything)) }
 	return forEachNode(r.Nodes, read, countMachines[power.Result]("read", len(r.Nodes), progress)), ctx.Err()
 }
 
@@ -146,14 +151,14 @@ func (h *Hardware) refresh(
 func (h *Hardware) Run(ctx context.Context) error {
 	return WhileLeading(ctx, h.Store, func(term context.Context) {
 		var polling sync.WaitGroup
-		polling.Go(func() { h.poll(term, power.BIOSOnly, 0, 0) })
-		polling.Go(func() { h.poll(term, power.Everything, surveyDelay, surveyGap) })
+		polling.Go(func() { h.poll(term, hwinventory.BIOSOnly, 0, 0) })
+		polling.Go(func() { h.poll(term, hwinventory.Everything, surveyDelay, surveyGap) })
 		polling.Wait()
 	})
 }
 
 // poll reads with a scope the BMCs that have been due for a delay, and leaves a gap between two of them.
-func (h *Hardware) poll(ctx context.Context, scope power.Scope, delay, gap time.Duration) {
+func (h *Hardware) poll(ctx context.Context, scope hwinventory.Scope, delay, gap time.Duration) {
 	var reading errgroup.Group
 	defer func() { _ = reading.Wait() }() // the inventory has the errors
 	reading.SetLimit(maxReaders)
@@ -164,7 +169,7 @@ func (h *Hardware) poll(ctx context.Context, scope power.Scope, delay, gap time.
 		return !isBusy && h.Inventory.Machine(n.Name).IsDue(n, h.Power.journal.Present, scope, time.Now())
 	}
 	for since := map[string]time.Time{}; retry.Sleep(ctx, max(pollInterval, delay/3)) == nil; {
-		if scope == power.BIOSOnly && h.Inventory.Assess().IsEmpty() {
+		if scope == hwinventory.BIOSOnly && h.Inventory.Assess().IsEmpty() {
 			continue // Without baselines, an idle leader need not look at every node.
 		}
 		before := since
@@ -220,11 +225,11 @@ func (h *Hardware) Update(
 }
 
 func (h *Hardware) writeBIOS(ctx context.Context, node string, c fleet.UpdateChange) power.Result {
-	needsReboot, err := h.Power.switches.WriteBIOS(ctx, power.MachineOf(h.Store.State(), node), c.From, c.To)
+	needsReboot, err := bios.Write(ctx, h.Power.pacer, &h.registries, bmc.MachineOf(h.Store.State(), node), c.From, c.To)
 	// The inventory must show what is pending now, in case the reboot never comes. It also gets the cause of a refusal.
-	_ = h.read(ctx, node, power.BIOSOnly)
+	_ = h.read(ctx, node, hwinventory.BIOSOnly)
 	switch {
-	case errors.Is(err, power.ErrBIOSRefused):
+	case errors.Is(err, bios.ErrRefused):
 		return resultOf(node, rollout.Refused, err)
 	case err == nil && !needsReboot:
 		return resultOf(node, rollout.Unchanged, nil)
@@ -233,7 +238,7 @@ func (h *Hardware) writeBIOS(ctx context.Context, node string, c fleet.UpdateCha
 }
 
 func (h *Hardware) checkPending(ctx context.Context, node string) power.Result {
-	if err := h.read(ctx, node, power.BIOSOnly); err != nil {
+	if err := h.read(ctx, node, hwinventory.BIOSOnly); err != nil {
 		return resultOf(node, "", fmt.Errorf("it is not known whether BIOS settings are pending: %w", err))
 	}
 	if pending := h.Inventory.Machine(node).BMC.Pending; len(pending) > 0 {
@@ -262,7 +267,7 @@ func (h *Hardware) readBack(ctx context.Context, node string, u *fleet.Update) p
 func (h *Hardware) compareBIOS(
 	ctx context.Context, node string, want map[string]string,
 ) (inventory.Differences, error) {
-	err := h.read(ctx, node, power.BIOSOnly)
+	err := h.read(ctx, node, hwinventory.BIOSOnly)
 	return h.Inventory.Machine(node).CheckBIOS(want, true), err
 }
 
@@ -280,7 +285,7 @@ func (h *Hardware) compareFirmware(
 	if len(h.Inventory.Machine(node).CheckFirmware(want)) == 0 {
 		return nil, nil
 	}
-	err := h.read(ctx, node, power.Everything)
+	err := h.read(ctx, node, hwinventory.Everything)
 	lacking := h.Inventory.Machine(node).CheckFirmware(want)
 	if len(lacking) == 0 || errors.Is(err, errNotReadable) {
 		return lacking, nil

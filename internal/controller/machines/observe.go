@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
@@ -15,7 +16,7 @@ import (
 
 // A switchedOn is a machine whose BMC was asked at a time to start it.
 type switchedOn struct {
-	power.Machine
+	bmc.Machine
 	at      time.Time
 	warning string // about its boot override
 }
@@ -29,7 +30,7 @@ func (on switchedOn) detail(progress string) string {
 }
 
 // Started implements power.Switch.Started.
-func (m *Power) Started(machine power.Machine, asked time.Time, warning string) {
+func (m *Power) Started(machine bmc.Machine, asked time.Time, warning string) {
 	if len(machine.MACs) > 0 && m.journal.RecordPower(machine.MACs[0], asked, warning) {
 		select {
 		case m.switchedOn <- switchedOn{machine, asked, warning}:
@@ -39,14 +40,14 @@ func (m *Power) Started(machine power.Machine, asked time.Time, warning string) 
 }
 
 // Stopping implements power.Switch.Stopping.
-func (m *Power) Stopping(ctx context.Context, machine power.Machine) {
+func (m *Power) Stopping(ctx context.Context, machine bmc.Machine) {
 	if len(machine.MACs) > 0 {
 		m.journal.RecordShutdown(machine.MACs[0], api.EventOf(ctx, events.KindPower).Who())
 	}
 }
 
 // Finished implements power.Switch.Finished.
-func (m *Power) Finished(ctx context.Context, machine power.Machine, a power.Action, state power.State) {
+func (m *Power) Finished(ctx context.Context, machine bmc.Machine, a power.Action, state power.State) {
 	switch {
 	case len(machine.MACs) == 0:
 	case a == power.Off || a == power.Soft:

@@ -13,7 +13,10 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/redfish"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -31,7 +34,7 @@ type Environment struct {
 	Now    func() time.Time
 	Sleep  func(context.Context, time.Duration) error
 	Wake   func(fleet.State, []fleet.Boot, fleet.WakeUp) error // as agentreport.Wake, for each boot
-	Switch func(ctx context.Context, all []power.Machine, a power.Action, finished func(power.Result)) []power.Result
+	Switch func(ctx context.Context, all []bmc.Machine, a power.Action, finished func(power.Result)) []power.Result
 }
 
 // wakeByUDP is the real Environment.Wake.
@@ -57,6 +60,7 @@ type Power struct {
 	latest     func() map[string]fleet.Boot // the present boot of each node
 	record     *recorder
 	switches   *power.Switch
+	pacer      *redfish.Pacer
 	started    time.Time // when this controller did
 	loaderURL  func(fleet.BootPlan) string
 	switchedOn chan switchedOn // for Run
@@ -77,6 +81,7 @@ func NewPower(
 		loaderURL:  loaderURL,
 		switchedOn: make(chan switchedOn, 1024),
 	}
+	m.pacer = m.switches.NewPacer()
 	m.SetEnvironment(Environment{Now: time.Now, Sleep: retry.Sleep, Wake: m.wakeByUDP, Switch: m.switches.Do})
 	m.switches.Started, m.switches.Stopping, m.switches.Finished = m.Started, m.Stopping, m.Finished
 	return m
@@ -189,15 +194,15 @@ func (m *Power) perform(ctx context.Context, r api.PowerRequest, progress func(a
 }
 
 func (m *Power) act(
-	ctx context.Context, machines []power.Machine, a power.Action, progress func(api.Progress),
+	ctx context.Context, machines []bmc.Machine, a power.Action, progress func(api.Progress),
 ) []power.Result {
 	return m.env.Switch(ctx, machines, a, countMachines[power.Result](string(a), len(machines), progress))
 }
 
-func (m *Power) machinesOf(state fleet.State, nodes []string) []power.Machine {
-	var all []power.Machine
+func (m *Power) machinesOf(state fleet.State, nodes []string) []bmc.Machine {
+	var all []bmc.Machine
 	for _, name := range nodes {
-		all = append(all, power.MachineToBoot(state, name, m.journal.BootMode(name), m.journal.LastImage, m.loaderURL))
+		all = append(all, bmc.MachineToBoot(state, name, m.journal.BootMode(name), m.journal.LastImage, m.loaderURL))
 	}
 	return all
 }
@@ -315,16 +320,16 @@ func (m *Power) recordAnswers(
 // sensors reads the sensors and event logs of nodes.
 func (m *Power) sensors(
 	ctx context.Context, r api.SensorsRequest, progress func(api.Progress),
-) ([]power.Sensors, error) {
-	if r.Events < 0 || r.Events > power.MaxEvents {
-		return nil, fmt.Errorf("%w number of events %d: want 0 to %d", fleet.ErrInvalid, r.Events, power.MaxEvents)
+) ([]sensors.Sensors, error) {
+	if r.Events < 0 || r.Events > sensors.MaxEvents {
+		return nil, fmt.Errorf("%w number of events %d: want 0 to %d", fleet.ErrInvalid, r.Events, sensors.MaxEvents)
 	}
 	if len(r.Nodes) > api.MaxSensorNodes {
 		return nil, fmt.Errorf("%w request for %d nodes: ask for at most %d at a time",
 			fleet.ErrInvalid, len(r.Nodes), api.MaxSensorNodes)
 	}
 	machines := m.machinesOf(m.state(), r.Nodes)
-	count := countMachines[power.Sensors]("sensors", len(machines), progress)
+	count := countMachines[sensors.Sensors]("sensors", len(machines), progress)
 	return m.switches.Sensors(ctx, machines, r.Events, count), ctx.Err()
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
@@ -31,8 +32,8 @@ func TestPowerOn(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	must(t, err)
-	bmc := redfish.Start(l)
-	defer bmc.Close()
+	server := redfish.Start(l)
+	defer server.Close()
 	at := l.Addr().(*net.TCPAddr).AddrPort()
 	mac, err := fleet.ParseMAC(redfish.MAC)
 	must(t, err)
@@ -41,7 +42,14 @@ func TestPowerOn(t *testing.T) {
 		fleet.Put(fleet.Node{Name: "p1", Settings: fleet.Settings{
 			Image:      fleet.ImageRef{Name: "debian"},
 			Interfaces: []fleet.Interface{{Name: "ib0", MAC: fleet.MAC{2, 9}, Type: "infiniband"}, {Name: "eth0", MAC: mac, IP: netip.MustParseAddr("10.9.0.11")}},
-			BMC:        fleet.BMC{Address: netip.MustParseAddr("10.9.0.111"), Port: int(at.Port()), Driver: fleet.BMCRedfish, User: "admin", Password: fleet.Secret("secret"), Certificate: bmc.Fingerprint()},
+			BMC: fleet.BMC{
+				Address:     netip.MustParseAddr("10.9.0.111"),
+				Port:        int(at.Port()),
+				Driver:      fleet.BMCRedfish,
+				User:        "admin",
+				Password:    fleet.Secret("secret"),
+				Certificate: server.Fingerprint(),
+			},
 		}}))
 	journal := observe.New(func(m fleet.MAC) (string, bool) { n, ok := state.NodeByMAC(m); return n.Name, ok }, time.Now)
 	m := NewPower(func() fleet.State { return state }, journal, nil, func(p fleet.BootPlan) string {
@@ -53,12 +61,12 @@ func TestPowerOn(t *testing.T) {
 
 	machine := m.machinesOf(state, []string{"p1"})[0]
 	machine.BMC.Address = at.Addr() // which no node may have
-	got := m.switches.Do(ctx, []power.Machine{machine}, power.On, nil)
+	got := m.switches.Do(ctx, []bmc.Machine{machine}, power.On, nil)
 	if got[0] != (power.Result{Node: "p1", State: power.StateOn}) {
 		t.Errorf("got %+v, want that p1 is on", got)
 	}
-	if want := "http://10.0.0.1/amd64/lab"; bmc.Booted.URL != want {
-		t.Errorf("the machine booted from %+v, want %s", bmc.Booted, want)
+	if want := "http://10.0.0.1/amd64/lab"; server.Booted.URL != want {
+		t.Errorf("the machine booted from %+v, want %s", server.Booted, want)
 	}
 	boots := journal.Since(ctx, 0, nil).Boots
 	if len(boots) != 1 || boots[0].Node != "p1" || boots[0].MAC != mac || !boots[0].Reached(fleet.PhasePower) || boots[0].Reached(fleet.PhaseDHCP) {
@@ -114,7 +122,7 @@ func TestFirmwareUpdateIsInterruptedOnlyByForce(t *testing.T) {
 		m := NewPower(func() fleet.State { return state }, journal, openTestEvents(t), nil)
 		m.SetEnvironment(Environment{
 			Now: time.Now,
-			Switch: func(_ context.Context, all []power.Machine, _ power.Action,
+			Switch: func(_ context.Context, all []bmc.Machine, _ power.Action,
 				_ func(power.Result)) (done []power.Result) {
 				for _, one := range all {
 					asked, done = append(asked, one.Node), append(done, power.Result{Node: one.Node})

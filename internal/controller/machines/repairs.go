@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/sensors"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
@@ -96,7 +97,7 @@ func (m *Power) bmcEvidence(ctx context.Context, node string) (lines []string) {
 	}
 	var wrong []string
 	for _, r := range s.Readings {
-		if r.Health == power.HealthWarning || r.Health == power.HealthCritical {
+		if r.Health == sensors.HealthWarning || r.Health == sensors.HealthCritical {
 			wrong = append(wrong, fmt.Sprintf("%s (%s)", r.Name, r.Health))
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -26,7 +27,7 @@ func TestRepairResetsOnlyAMachineThatIsKnownToBeOn(t *testing.T) {
 		m.SetEnvironment(Environment{
 			Now:   time.Now,
 			Sleep: retry.Sleep,
-			Switch: func(_ context.Context, all []power.Machine, a power.Action, _ func(power.Result)) []power.Result {
+			Switch: func(_ context.Context, all []bmc.Machine, a power.Action, _ func(power.Result)) []power.Result {
 				if requests.Add(1); !all[0].OnlyIfOn {
 					t.Errorf("the request %s would switch the machine on", a)
 				}

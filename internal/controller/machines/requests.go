@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
@@ -69,11 +70,11 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 type guards struct {
 	veto     func(node string) error // is asked before each request
 	spare    func(node string) bool  // see rollout.Actions.Spares
-	onlyIfOn map[string]bool         // see power.Machine.OnlyIfOn
+	onlyIfOn map[string]bool         // see bmc.Machine.OnlyIfOn
 }
 
 // apply gives the guards to machines, and returns those.
-func (g guards) apply(machines []power.Machine) []power.Machine {
+func (g guards) apply(machines []bmc.Machine) []bmc.Machine {
 	for i, m := range machines {
 		machines[i].Veto = func() error { return g.veto(m.Node) }
 		machines[i].OnlyIfOn = g.onlyIfOn[m.Node]

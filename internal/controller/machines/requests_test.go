@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
@@ -53,7 +54,7 @@ func TestAPowerOffTakesItsNodesFromOperations(t *testing.T) {
 		m := NewPower(store.State, journal, openTestEvents(t), nil)
 		m.SetEnvironment(Environment{
 			Now: time.Now,
-			Switch: func(context.Context, []power.Machine, power.Action, func(power.Result)) []power.Result {
+			Switch: func(context.Context, []bmc.Machine, power.Action, func(power.Result)) []power.Result {
 				return []power.Result{{Node: "n1"}, {Node: "n2"}}
 			},
 		})
@@ -73,12 +74,12 @@ func TestAPowerOffTakesItsNodesFromOperations(t *testing.T) {
 func TestAGuardKeepsARequestFromTheBMC(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	must(t, err)
-	bmc := redfish.Start(l)
-	defer bmc.Close()
+	server := redfish.Start(l)
+	defer server.Close()
 	at := l.Addr().(*net.TCPAddr).AddrPort()
-	machines := []power.Machine{{Node: "n1", BMC: fleet.BMC{
+	machines := []bmc.Machine{{Node: "n1", BMC: fleet.BMC{
 		Address: at.Addr(), Port: int(at.Port()), Driver: fleet.BMCRedfish,
-		User: "admin", Password: fleet.Secret("secret"), Certificate: bmc.Fingerprint(),
+		User: "admin", Password: fleet.Secret("secret"), Certificate: server.Fingerprint(),
 	}}}
 	switches := power.NewSwitch("")
 	errStayOff := errors.New("n1 is to stay off")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor"
@@ -59,7 +60,7 @@ func TestANodeThatMayHaveConfirmedItsRebootElsewhereIsNotPowerCycled(t *testing.
 		"it goes on, and a controller is down":       {true, time.Hour, [2]int{0, 1}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			mac, store, cycles := fleet.MAC{2, 1}, &leadingStore{}, make(chan power.Machine, 9)
+			mac, store, cycles := fleet.MAC{2, 1}, &leadingStore{}, make(chan bmc.Machine, 9)
 			state, journal := rebootOfOneNode(t, mac)
 			store.log.Reset(state)
 			var woken time.Time
@@ -72,7 +73,7 @@ func TestANodeThatMayHaveConfirmedItsRebootElsewhereIsNotPowerCycled(t *testing.
 					return nil
 				},
 				Switch: func(
-					_ context.Context, all []power.Machine, _ power.Action, _ func(power.Result),
+					_ context.Context, all []bmc.Machine, _ power.Action, _ func(power.Result),
 				) (done []power.Result) {
 					for _, one := range all {
 						if time.Since(woken) < confirmTimeout {
@@ -129,7 +130,7 @@ func TestARolloutNamesTheBootOverrideOfANodeThatDoesNotComeBack(t *testing.T) {
 			Now:   time.Now,
 			Sleep: retry.Sleep,
 			Wake:  func(fleet.State, []fleet.Boot, fleet.WakeUp) error { return nil },
-			Switch: func(_ context.Context, all []power.Machine, _ power.Action, _ func(power.Result)) []power.Result {
+			Switch: func(_ context.Context, all []bmc.Machine, _ power.Action, _ func(power.Result)) []power.Result {
 				m.Started(all[0], time.Now(), warning)
 				return []power.Result{{Node: "n1", State: power.StateOn, Warning: warning}}
 			},
@@ -159,7 +160,7 @@ func leaderWith(t *testing.T, takes time.Duration) (*Rollouts, func(fleet.Stage)
 	m.SetEnvironment(Environment{
 		Now:  time.Now,
 		Wake: func(fleet.State, []fleet.Boot, fleet.WakeUp) error { return nil },
-		Switch: func(ctx context.Context, _ []power.Machine, _ power.Action, _ func(power.Result)) []power.Result {
+		Switch: func(ctx context.Context, _ []bmc.Machine, _ power.Action, _ func(power.Result)) []power.Result {
 			if err := retry.Sleep(ctx, takes); err != nil {
 				return []power.Result{{Node: "n1", Error: err.Error()}}
 			}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -214,7 +214,7 @@ func (m Machine) firmwareToCopy() (firmware map[string]string, ambiguous []strin
 func (m Machine) settingsToCopy() map[string]string {
 	settings := maps.Clone(m.Settings())
 	maps.DeleteFunc(settings, func(name, value string) bool {
-		return value == "" || power.IsBootSetting(name) || m.Registry()[name].ReadOnly
+		return value == "" || bios.IsBootSetting(name) || m.Registry()[name].ReadOnly
 	})
 	return settings
 }

@@ -7,7 +7,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 )
 
 // This file has the form in which controllers exchange and save readings.
@@ -20,7 +20,7 @@ type Batch struct {
 	Readings   []record                     `json:"readings,omitempty"`
 	Parts      map[string]partList          `json:"parts,omitempty"`
 	Settings   map[string]map[string]string `json:"settings,omitempty"`
-	Registries map[string]power.Registry    `json:"registries,omitempty"`
+	Registries map[string]bios.Registry     `json:"registries,omitempty"`
 }
 
 // A record is a reading with the keys of its shared values in a Batch.
@@ -68,7 +68,7 @@ func batchOf(entries []entry) Batch {
 	b := Batch{
 		Parts:      map[string]partList{},
 		Settings:   map[string]map[string]string{},
-		Registries: map[string]power.Registry{},
+		Registries: map[string]bios.Registry{},
 	}
 	for _, e := range entries {
 		for _, r := range []Reading{e.Agent, e.BMC} {

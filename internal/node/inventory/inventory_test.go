@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -66,7 +68,7 @@ func partsOf(node string) []fleet.Part {
 // The indexes in the result of partsOf.
 const (
 	system = iota
-	bios
+	biosPart
 	cpu
 	dimmA1
 	dimmA2
@@ -89,27 +91,27 @@ func without(at int) partsEdit {
 	return func(parts []fleet.Part) []fleet.Part { return slices.Delete(parts, at, at+1) }
 }
 
-func oldBIOS() partsEdit { return with(bios, func(p *fleet.Part) { p.Firmware = "2.1.7" }) }
+func oldBIOS() partsEdit { return with(biosPart, func(p *fleet.Part) { p.Firmware = "2.1.7" }) }
 
 func (s *site) agentFinds(node string, edit partsEdit) []Change {
 	parts := edit(partsOf(node))
 	return s.RecordAgent(node, fleet.Parts{ID: newShared(parts).id, Parts: parts})
 }
 
-func hardwareOf(node string) power.Hardware {
+func hardwareOf(node string) hwinventory.Hardware {
 	parts := append(partsOf(node),
 		fleet.Part{Kind: fleet.PartBMC, Firmware: "7.00"},
 		fleet.Part{Kind: fleet.PartFirmware, Slot: "NIC.1", Model: "ConnectX-7", Firmware: "28.1"})
-	return power.Hardware{
+	return hwinventory.Hardware{
 		Parts:    parts,
 		Settings: map[string]string{"SMT": "On", "Odd": "of " + node, "MemSize": "128", "SecureBoot": "On", "Note": ""},
-		Registry: power.Registry{"MemSize": {ReadOnly: true}},
+		Registry: bios.Registry{"MemSize": {ReadOnly: true}},
 	}
 }
 
-func (s *site) bmcAnswers(node string, found power.Hardware, err error) []Change {
+func (s *site) bmcAnswers(node string, found hwinventory.Hardware, err error) []Change {
 	n, _ := s.state.Resolve(node)
-	return s.RecordBMC(NewRequest(n, s.Machine(node), s.boot, power.Everything), found, err)
+	return s.RecordBMC(NewRequest(n, s.Machine(node), s.boot, hwinventory.Everything), found, err)
 }
 
 func (s *site) readAll() {
@@ -186,7 +188,11 @@ func TestOutliersAreNamedOnceAndNothingElse(t *testing.T) {
 		}, []string{"n2: BIOS 2.1.7, the other 9 have 2.3.5"}},
 		"a BMC that was read only in part": {plant: func(s *site) {
 			delete(s.machines, "n2")
-			found := power.Hardware{Parts: partsOf("n2")[:dimmA1], UnreadKinds: fleet.PartKinds()[5:], UnreadSettings: true}
+			found := hwinventory.Hardware{
+				Parts:          partsOf("n2")[:dimmA1],
+				UnreadKinds:    fleet.PartKinds()[5:],
+				UnreadSettings: true,
+			}
 			s.bmcAnswers("n2", found, nil)
 		}},
 	} {
@@ -249,8 +255,8 @@ func TestWhatABMCCannotReadIsNotRemoved(t *testing.T) {
 	off.Parts, off.Off = without(disk)(off.Parts), true
 	changes := slices.Concat(
 		s.bmcAnswers("n1", off, nil),
-		s.bmcAnswers("n1", power.Hardware{UnreadKinds: fleet.PartKinds(), UnreadSettings: true, Failure: "503"}, nil),
-		s.bmcAnswers("n1", power.Hardware{}, errors.New("hunter2 is wrong")))
+		s.bmcAnswers("n1", hwinventory.Hardware{UnreadKinds: fleet.PartKinds(), UnreadSettings: true, Failure: "503"}, nil),
+		s.bmcAnswers("n1", hwinventory.Hardware{}, errors.New("hunter2 is wrong")))
 	m := s.Machine("n1")
 	if changes != nil || !slices.Equal(m.Parts(), want) || m.Settings()["SMT"] != "On" {
 		t.Errorf("got the changes %v, the parts %v and the settings %v", changes, m.Parts(), m.Settings())
@@ -371,7 +377,7 @@ func TestABMCIsReadOnlyForAReason(t *testing.T) {
 	fails := func(err error, later time.Duration) func(*site) {
 		return func(s *site) {
 			s.time = s.time.Add(2 * surveyInterval)
-			s.bmcAnswers("n1", power.Hardware{}, err)
+			s.bmcAnswers("n1", hwinventory.Hardware{}, err)
 			s.time = s.time.Add(later)
 		}
 	}
@@ -389,11 +395,11 @@ func TestABMCIsReadOnlyForAReason(t *testing.T) {
 		"a recent failure":       {baseline: smt, then: fails(errors.New("timeout"), time.Minute)},
 		"an old failure":         {smt, fails(errors.New("timeout"), time.Hour), true, true},
 		"a wrong password": {baseline: smt, then: func(s *site) {
-			fails(power.ErrRejected, time.Hour)(s)
+			fails(bmc.ErrRejected, time.Hour)(s)
 			s.boot.ID = "b2"
 		}},
 		"a new user": {then: func(s *site) {
-			fails(power.ErrRejected, time.Minute)(s)
+			fails(bmc.ErrRejected, time.Minute)(s)
 			s.setBaseline(fleet.Settings{BMC: fleet.BMC{User: "root"}})
 		}, everything: true},
 	} {
@@ -402,11 +408,12 @@ func TestABMCIsReadOnlyForAReason(t *testing.T) {
 		s.readAll()
 		c.then(s)
 		n, _ := s.state.Resolve("n1")
-		isDue := func(scope power.Scope) bool {
+		isDue := func(scope hwinventory.Scope) bool {
 			return s.Machine("n1").IsDue(n, func(string) fleet.Boot { return s.boot }, scope, s.time)
 		}
-		if isDue(power.Everything) != c.everything || isDue(power.BIOSOnly) != c.settings {
-			t.Errorf("%s: everything is due: %t; the settings: %t", name, isDue(power.Everything), isDue(power.BIOSOnly))
+		if isDue(hwinventory.Everything) != c.everything || isDue(hwinventory.BIOSOnly) != c.settings {
+			t.Errorf("%s: everything is due: %t; the settings: %t",
+				name, isDue(hwinventory.Everything), isDue(hwinventory.BIOSOnly))
 		}
 	}
 }

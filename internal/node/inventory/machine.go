@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -83,7 +83,7 @@ func (m Machine) Model() string {
 func (m Machine) Settings() map[string]string { return m.BMC.settings.get() }
 
 // Registry returns what the BIOS settings may be. The result must not be changed.
-func (m Machine) Registry() power.Registry { return m.BMC.registry.get() }
+func (m Machine) Registry() bios.Registry { return m.BMC.registry.get() }
 
 // Firmware returns the distinct versions of each firmware, sorted, by fleet.Part.FirmwareName.
 func (m Machine) Firmware() map[string][]string {

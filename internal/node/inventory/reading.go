@@ -15,7 +15,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -50,7 +50,7 @@ type Reading struct {
 
 	parts    *shared[partList]
 	settings *shared[map[string]string]
-	registry *shared[power.Registry]
+	registry *shared[bios.Registry]
 }
 
 // A partList is parts without their serial numbers, sorted by kind and slot.
@@ -150,11 +150,11 @@ func (p pool[T]) intern(s *shared[T]) *shared[T] {
 type pools struct {
 	parts      pool[partList]
 	settings   pool[map[string]string]
-	registries pool[power.Registry]
+	registries pool[bios.Registry]
 }
 
 func newPools() pools {
-	return pools{pool[partList]{}, pool[map[string]string]{}, pool[power.Registry]{}}
+	return pools{pool[partList]{}, pool[map[string]string]{}, pool[bios.Registry]{}}
 }
 
 func (p pools) intern(r *Reading) {

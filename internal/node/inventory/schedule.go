@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 )
 
 // This file decides when a BMC is read. BMCs are slow and fragile, so that happens only for a reason.
@@ -46,26 +47,26 @@ type Attempt struct {
 // A Request is what is to be read from the BMC of a node, and how the node was before that.
 type Request struct {
 	Node  string
-	Scope power.Scope
+	Scope hwinventory.Scope
 
 	bmc           fleet.BMC
 	boot, partsID string
 }
 
 // NewRequest returns a request for the machine m of a resolved node, whose present boot is b.
-func NewRequest(n fleet.Node, m Machine, b fleet.Boot, scope power.Scope) Request {
+func NewRequest(n fleet.Node, m Machine, b fleet.Boot, scope hwinventory.Scope) Request {
 	return Request{Node: n.Name, Scope: scope, bmc: n.BMC, boot: b.ID, partsID: m.Agent.PartsID}
 }
 
 // attempt returns the Attempt that follows last, when q has ended with a result.
-func (q Request) attempt(last Attempt, found power.Hardware, err error, now time.Time) Attempt {
+func (q Request) attempt(last Attempt, found hwinventory.Hardware, err error, now time.Time) Attempt {
 	a := Attempt{Login: Login(q.bmc), Boot: q.boot, Ended: now, Failure: found.Failure, Failed: found.UnreadSettings}
 	if last.Login == a.Login {
 		a.Surveyed = last.Surveyed
 	}
 	if err != nil {
-		a.Failure, a.Failed, a.Rejected = err.Error(), true, errors.Is(err, power.ErrRejected)
-	} else if q.Scope == power.Everything {
+		a.Failure, a.Failed, a.Rejected = err.Error(), true, errors.Is(err, bmc.ErrRejected)
+	} else if q.Scope == hwinventory.Everything {
 		a.Surveyed = now
 	}
 	if len(q.bmc.Password) > 0 { // viewers read the failure, and a BMC may repeat the password
@@ -76,7 +77,7 @@ func (q Request) attempt(last Attempt, found power.Hardware, err error, now time
 
 // IsDue reports whether the BMC of a resolved node is to be read now with a scope. present returns the present
 // boot of a node.
-func (m Machine) IsDue(n fleet.Node, present func(string) fleet.Boot, scope power.Scope, now time.Time) bool {
+func (m Machine) IsDue(n fleet.Node, present func(string) fleet.Boot, scope hwinventory.Scope, now time.Time) bool {
 	if !IsReadable(n.BMC) {
 		return false
 	}
@@ -89,7 +90,7 @@ func (m Machine) IsDue(n fleet.Node, present func(string) fleet.Boot, scope powe
 	switch {
 	case a.Rejected && sinceAttempt < surveyInterval: // BMCs lock a user after a few wrong passwords
 		return false
-	case scope == power.Everything:
+	case scope == hwinventory.Everything:
 		isOld := sinceSurvey > surveyInterval || m.BMC.PartsID != m.Agent.PartsID
 		return isOld && (!a.Failed || sinceAttempt > retryInterval)
 	case len(n.BIOS) == 0 && len(m.BMC.Pending) == 0:

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 )
 
 // Each new list of parts may cause an event, so root on a node must not be able to send them without end.
@@ -141,21 +141,21 @@ func (s *Store) RecordAgent(node string, sent fleet.Parts) []Change {
 
 // RecordBMC stores the result of a request to a node's BMC, and returns what has changed in the machine. What could not
 // be read stays as it was.
-func (s *Store) RecordBMC(q Request, found power.Hardware, err error) []Change {
+func (s *Store) RecordBMC(q Request, found hwinventory.Hardware, err error) []Change {
 	now := s.now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.entryOf(q.Node).BMC
 	r := old
 	r.Node, r.Source, r.Attempt = q.Node, FromBMC, q.attempt(old.Attempt, found, err, now)
-	if q.Scope == power.Everything {
+	if q.Scope == hwinventory.Everything {
 		r.PartsID = q.partsID
 	}
 	if err != nil {
 		return s.replace(old, r)
 	}
 	r.At = now
-	if q.Scope == power.Everything {
+	if q.Scope == hwinventory.Everything {
 		r.setParts(old.completed(found))
 	}
 	if !found.UnreadSettings {
@@ -166,7 +166,7 @@ func (s *Store) RecordBMC(q Request, found power.Hardware, err error) []Change {
 
 // completed returns the parts of a new reading with those of r that it may have overlooked, and the kinds that neither
 // has read completely.
-func (r Reading) completed(found power.Hardware) (parts []fleet.Part, unread []fleet.PartKind) {
+func (r Reading) completed(found hwinventory.Hardware) (parts []fleet.Part, unread []fleet.PartKind) {
 	doubtful := slices.Clone(found.UnreadKinds)
 	if found.Off { // these parts may have no power, so that the BMC does not see them
 		doubtful = append(doubtful, fleet.PartGPU, fleet.PartAdapter, fleet.PartDisk, fleet.PartFirmware)

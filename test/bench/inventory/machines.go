@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
@@ -83,15 +84,15 @@ func withFirmwareInventory(parts []fleet.Part) []fleet.Part {
 }
 
 // biosOf returns the settings of a usual machine, and their registry.
-func biosOf(model int) (map[string]string, power.Registry) {
-	values, registry := map[string]string{}, power.Registry{}
+func biosOf(model int) (map[string]string, bios.Registry) {
+	values, registry := map[string]string{}, bios.Registry{}
 	for i := range settings {
 		name := fmt.Sprintf("ProcessorOption%d_%03d", model, i)
 		if i >= copied {
 			name = fmt.Sprintf("PxeDev%d_%03dEnDis", model, i)
 		}
 		values[name] = "Enabled"
-		registry[name] = power.Attribute{Type: "Enumeration", Values: []string{"Enabled", "Disabled", "Auto"}}
+		registry[name] = bios.Attribute{Type: "Enumeration", Values: []string{"Enabled", "Disabled", "Auto"}}
 	}
 	return values, registry
 }
@@ -129,8 +130,8 @@ func inventoryOf(nodes []fleet.Node, distinct bool) *inventory.Store {
 				parts[at].Serial = fmt.Sprintf("%014X", random.Uint64()>>8)
 			}
 			store.RecordAgent(n.Name, fleet.Parts{ID: fmt.Sprintf("%016x", i), Parts: parts})
-			request := inventory.NewRequest(n, store.Machine(n.Name), fleet.Boot{}, power.Everything)
-			found := power.Hardware{Parts: withFirmwareInventory(parts), Settings: values, Registry: registry}
+			request := inventory.NewRequest(n, store.Machine(n.Name), fleet.Boot{}, hwinventory.Everything)
+			found := hwinventory.Hardware{Parts: withFirmwareInventory(parts), Settings: values, Registry: registry}
 			store.RecordBMC(request, found, nil)
 		}
 	}

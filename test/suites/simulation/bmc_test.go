@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/change/rollout"
@@ -24,7 +25,7 @@ const (
 
 // switchMachines implements machines.Environment.Switch. BMCs are on a network of their own, which stays whole.
 func (p *process) switchMachines(
-	ctx context.Context, machines []power.Machine, a power.Action, finished func(power.Result),
+	ctx context.Context, machines []bmc.Machine, a power.Action, finished func(power.Result),
 ) (results []power.Result) {
 	w, state := p.world, p.state
 	if finished == nil {
@@ -63,7 +64,7 @@ func (p *process) switchMachines(
 }
 
 // switchMachine is what a BMC does, and what the process records of it. o is nil for a plain command.
-func (p *process) switchMachine(ctx context.Context, one power.Machine, a power.Action, o *order) power.State {
+func (p *process) switchMachine(ctx context.Context, one bmc.Machine, a power.Action, o *order) power.State {
 	w := p.world
 	m, cause := w.machine(one.Node), fmt.Sprintf("power %s through %s", a, p.name)
 	if o != nil {
@@ -169,7 +170,7 @@ func (m *machine) pressButton(o *order) {
 
 // awaitShutdowns asks BMCs until their machines are off, and completes the results.
 func (p *process) awaitShutdowns(
-	ctx context.Context, machines []power.Machine, results []power.Result, finished func(power.Result),
+	ctx context.Context, machines []bmc.Machine, results []power.Result, finished func(power.Result),
 ) {
 	w := p.world
 	isOn := func(r power.Result) bool { return r.State == power.StateOn }
