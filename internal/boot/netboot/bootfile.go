@@ -19,9 +19,8 @@ import (
 // bootFiles are the blobs that machines without a certificate may fetch: the kernel and initramfs of every image
 // version. They are collected once per revision.
 type bootFiles struct {
-	revision fleet.Revision
-	files    map[fleet.Digest]bootFile
-	agents   map[fleet.Digest][]fleet.Blob // the initramfs that hold each agent
+	files  map[fleet.Digest]bootFile
+	agents map[fleet.Digest][]fleet.Blob // the initramfs that hold each agent
 }
 
 // A bootFile is a kernel or an initramfs.
@@ -36,10 +35,9 @@ func (s *Server) bootFile(state fleet.State, d fleet.Digest) (bootFile, bool) {
 	return f, ok
 }
 
-func (s *Server) bootFilesOf(state fleet.State) *bootFiles {
-	b := s.bootFiles.Load()
-	if b == nil || b.revision != state.Revision() {
-		b = &bootFiles{state.Revision(), map[fleet.Digest]bootFile{}, map[fleet.Digest][]fleet.Blob{}}
+func (s *Server) bootFilesOf(state fleet.State) bootFiles {
+	return s.bootFiles.Get(state.Revision(), func() bootFiles {
+		b := bootFiles{map[fleet.Digest]bootFile{}, map[fleet.Digest][]fleet.Blob{}}
 		for image := range state.Images() {
 			for _, version := range image.Versions {
 				for _, v := range version.ByKernel() {
@@ -49,10 +47,9 @@ func (s *Server) bootFilesOf(state fleet.State) *bootFiles {
 				}
 			}
 		}
-		s.bootFiles.Store(b)
 		s.cache.retain(b.files)
-	}
-	return b
+		return b
+	})
 }
 
 // missingBlob returns the first of a version's kernel and initramfs that this controller cannot open, and why. It

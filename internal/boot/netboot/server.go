@@ -25,6 +25,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/dhcp"
 	"github.com/samara-hpc/samara/internal/boot/tftp"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // A Blob is an open blob. Its ReadAt returns an error rather than wrong bytes.
@@ -115,7 +116,7 @@ type Server struct {
 	cache         *bootFileCache
 	agents        agentCache
 	held          atomic.Int32 // requests in holdForAgent
-	bootFiles     atomic.Pointer[bootFiles]
+	bootFiles     memo.Last[fleet.Revision, bootFiles]
 	queue         chan *datagram
 	counters      counters
 	logLimit      logLimiter

@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/inventory"
@@ -50,6 +51,7 @@ type Hardware struct {
 	AskLeader func(context.Context, api.RefreshHardwareRequest, func(api.Progress)) ([]power.Result, error)
 
 	registries bios.RegistryCache
+	readable   memo.Last[fleet.Revision, bool]
 }
 
 // Routes implements api.Handler.
@@ -174,7 +176,11 @@ func (h *Hardware) poll(ctx context.Context, scope hwinventory.Scope, delay, gap
 		}
 		before := since
 		since = map[string]time.Time{}
-		for n := range h.Store.State().ResolveAll() {
+		state := h.Store.State()
+		if !h.hasReadableBMC(state) {
+			continue
+		}
+		for n := range state.ResolveAll() {
 			if !isDue(n) {
 				continue
 			}
@@ -189,6 +195,18 @@ func (h *Hardware) poll(ctx context.Context, scope hwinventory.Scope, delay, gap
 			})
 		}
 	}
+}
+
+// hasReadableBMC reports whether the BMC of any node has an inventory.
+func (h *Hardware) hasReadableBMC(state fleet.State) bool {
+	return h.readable.Get(state.Revision(), func() bool {
+		for n := range state.ResolveAll() {
+			if inventory.IsReadable(n.BMC) {
+				return true
+			}
+		}
+		return false
+	})
 }
 
 // Machine returns what the inventory has of a node.

@@ -26,10 +26,13 @@ const upkeepInterval = 5 * time.Second
 // Step.
 func (r *Rollouts) Upkeep(leading context.Context) {
 	state := r.log.State()
-	if results := rollout.BurnInResults(state, r.machines.journal.Present); len(results) > 0 {
-		r.propose(leading, fleet.RecordBurnIns{Results: results}, "results of burn-ins")
+	needed := r.upkeepOf(state)
+	if needed.burnIns {
+		if results := rollout.BurnInResults(state, r.machines.journal.Present); len(results) > 0 {
+			r.propose(leading, fleet.RecordBurnIns{Results: results}, "results of burn-ins")
+		}
 	}
-	if !repair.IsOn(state) {
+	if !needed.repairs {
 		r.broken = repair.Watcher{}
 		return
 	}
@@ -51,6 +54,19 @@ func (r *Rollouts) Upkeep(leading context.Context) {
 		e.Nodes, e.Text = events.Fold([]string{node}), fmt.Sprintf("%s began: %s", plan.Name, plan.Why)
 		r.machines.record.log.Record(e)
 	}
+}
+
+// An upkeep says which jobs of Upkeep any node has the settings for.
+type upkeep struct{ repairs, burnIns bool }
+
+func (r *Rollouts) upkeepOf(state fleet.State) upkeep {
+	return r.upkeep.Get(state.Revision(), func() upkeep {
+		u := upkeep{repairs: repair.IsOn(state)}
+		for n := range state.Nodes() {
+			u.burnIns = u.burnIns || state.HasBurnIn(n)
+		}
+		return u
+	})
 }
 
 // dueRepairs returns the nodes whose repair is to start now, and why nodes are broken.

@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/inventory"
@@ -71,6 +72,7 @@ type Rollouts struct {
 	logger   *slog.Logger
 	now      func() time.Time
 	waits    atomic.Pointer[[]scheduler.Wait]
+	upkeep   memo.Last[fleet.Revision, upkeep]
 
 	term
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
@@ -33,6 +34,7 @@ const (
 type Cluster struct {
 	state   func() fleet.State
 	sealKey func() ([]byte, error)
+	needed  memo.Last[fleet.Revision, bool] // caches isNeeded
 
 	serving   chan struct{}       // has a value for each request of a node that is being served
 	asking    sync.Map            // has the names of the nodes that wait for an answer
@@ -145,7 +147,8 @@ func (c *Cluster) Probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	api, err := c.connect()
-	if errors.Is(err, errNotSet) && !isNeeded(c.state()) {
+	state := c.state()
+	if errors.Is(err, errNotSet) && !c.needed.Get(state.Revision(), func() bool { return isNeeded(state) }) {
 		return nil
 	} else if err != nil {
 		return err

@@ -296,3 +296,24 @@ func TestMissingAPIServerIsAFailureAtOnceIfANodeNeedsIt(t *testing.T) {
 		})
 	}
 }
+
+func TestProbeFollowsTheSchedulersOfNodes(t *testing.T) {
+	state := statetest.Cluster(t)
+	c := New(func() fleet.State { return state }, nil)
+	for _, name := range []fleet.Scheduler{"", fleet.SchedulerKubernetes, ""} {
+		state = statetest.Apply(t, state, fleet.Put(fleet.Node{Name: "n1", Settings: fleet.Settings{Scheduler: name}}))
+		if err := c.Probe(t.Context()); errors.Is(err, errNotSet) != (name != "") {
+			t.Errorf("with the scheduler %q and no API server: got %v", name, err)
+		}
+	}
+}
+
+func BenchmarkIdleProbe(b *testing.B) {
+	state := statetest.Cluster(b, statetest.Nodes(5000))
+	c := New(func() fleet.State { return state }, nil)
+	for b.Loop() {
+		if err := c.Probe(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

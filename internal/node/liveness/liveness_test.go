@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -117,5 +118,22 @@ func TestAProbeThatIsRepeatedHasThePresentKey(t *testing.T) {
 	b.probe(b.watches["n1"], []byte("the key before a rotation"), b.now)
 	if at := b.run(behaviour{lasts: time.Minute, answers: true}); at != 0 {
 		t.Errorf("taken for dead after %s", at)
+	}
+}
+
+func BenchmarkIdleProber(b *testing.B) {
+	state := statetest.Cluster(b, statetest.Nodes(5000))
+	now := func() time.Time { return time.Unix(1e9, 0) }
+	p := New(observe.New(func(fleet.MAC) (string, bool) { return "", false }, now), now, 1)
+	ready := fleet.Report{BootID: "b1", AnswersProbes: true, Phases: []fleet.PhaseReport{{Phase: fleet.PhaseReady}}}
+	for i, n := range slices.Collect(state.Nodes()) {
+		p.journal.RecordReport(n.Name, fleet.MAC{2, byte(i >> 8), byte(i)}, ready)
+	}
+	p.Step(state, "head1", false)
+	if got := len(p.watches); got != state.CountNodes() {
+		b.Fatalf("%d nodes are watched, want all", got)
+	}
+	for b.Loop() {
+		p.Step(state, "head1", false)
 	}
 }

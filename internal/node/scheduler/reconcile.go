@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -70,6 +71,7 @@ type Reconciler struct {
 	Present    func(node string) fleet.Boot
 	Now        func() time.Time
 
+	nodes    memo.Last[fleet.Revision, map[fleet.Scheduler][]string]
 	view     atomic.Pointer[View]
 	step     fleet.Revision // State.LastStep in the last round
 	next     time.Time      // of the next round, if no operation changes
@@ -100,12 +102,15 @@ func (r *Reconciler) Step(ctx context.Context) error {
 	if r.daemons == nil {
 		r.daemons, r.released = map[string]daemon{}, map[string]time.Time{}
 	}
-	nodes := map[fleet.Scheduler][]string{}
-	for n := range state.Nodes() {
-		if name := state.SchedulerOf(n); name != "" {
-			nodes[name] = append(nodes[name], n.Name)
+	nodes := r.nodes.Get(state.Revision(), func() map[fleet.Scheduler][]string {
+		nodes := map[fleet.Scheduler][]string{}
+		for n := range state.Nodes() {
+			if name := state.SchedulerOf(n); name != "" {
+				nodes[name] = append(nodes[name], n.Name)
+			}
 		}
-	}
+		return nodes
+	})
 	interval, orders := idleInterval, r.Orders(state)
 	if orders.Urgent {
 		interval = busyInterval

@@ -42,6 +42,7 @@ type Cache struct {
 	since fleet.Revision
 	held  map[heldSite]*overlay.Site // site, with the configurations at which nodes are held
 	nodes map[string]Wanted          // of the nodes that report to this controller
+	idle  idlePeriod
 }
 
 // New returns an empty Cache.

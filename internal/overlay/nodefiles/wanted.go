@@ -80,6 +80,7 @@ func (o *Cache) ForAgent(
 		return fleet.NodeFiles{}, err
 	}
 	o.mu.Lock()
+	o.idle = idlePeriod{}
 	o.nodes[node] = Wanted{
 		image:   r.Image,
 		System:  all.SystemID,
@@ -151,6 +152,7 @@ func (o *Cache) Wanted(node string, image fleet.ImageRef) Wanted {
 	}
 	stale := n.site != o.siteFor(state, node)
 	if n.asked = now; stale {
+		o.idle = idlePeriod{}
 		retry.Wake(o.wakeUp)
 	} else {
 		n.AsOf = now
@@ -198,18 +200,38 @@ func (o *Cache) Run(ctx context.Context) error {
 	}
 }
 
+// An idlePeriod is a time in which no files need rendering, unless the state or the site changes. The zero value has
+// ended.
+type idlePeriod struct {
+	revision fleet.Revision
+	site     *overlay.Site
+	until    time.Time // the first retry is due then, or the first node may have fallen silent
+}
+
+// endBy ends the period at t at the latest, unless t is zero.
+func (p *idlePeriod) endBy(t time.Time) {
+	if !t.IsZero() && t.Before(p.until) {
+		p.until = t
+	}
+}
+
 // stale returns a site, and some nodes whose files of it are not known. The newest site goes first: changing sites is
 // slow for the worker.
 func (o *Cache) stale(state fleet.State) (newest *overlay.Site, some []overlay.NodeImage) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	now := time.Now()
+	if o.idle.revision == state.Revision() && o.idle.site == o.site && now.Before(o.idle.until) {
+		return nil, nil
+	}
+	o.idle = idlePeriod{state.Revision(), o.site, now.Add(fleet.SilentAfter)}
 	type candidate struct {
 		overlay.NodeImage
 		asOf time.Time
 	}
 	var all []candidate
 	for name, n := range o.nodes {
-		if _, exists := state.Node(name); !exists || time.Since(n.asked) > fleet.SilentAfter {
+		if _, exists := state.Node(name); !exists || now.Sub(n.asked) > fleet.SilentAfter {
 			delete(o.nodes, name) // it is gone, or reports to another controller
 			continue
 		}
@@ -218,9 +240,12 @@ func (o *Cache) stale(state fleet.State) (newest *overlay.Site, some []overlay.N
 			o.nodes[name] = n
 		}
 		s := o.siteFor(state, name)
-		if n.site == s && (n.retry.IsZero() || time.Now().Before(n.retry)) {
+		if n.site == s && (n.retry.IsZero() || now.Before(n.retry)) {
+			o.idle.endBy(n.retry)
+			o.idle.endBy(n.asked.Add(fleet.SilentAfter))
 			continue
 		}
+		o.idle.endBy(now)
 		if newest == nil || s.State.Revision() > newest.State.Revision() {
 			newest, all = s, nil
 		}

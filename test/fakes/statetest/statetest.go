@@ -3,6 +3,7 @@ package statetest
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -146,4 +147,12 @@ func Cluster(t testing.TB, commands ...fleet.Command) fleet.State {
 	state := Apply(t, fleet.State{}, fleet.InitCluster{Cluster: cluster, Networks: []fleet.Network{boot}},
 		&fleet.AddImageVersion{Image: "debian", Holders: []string{head.ID}, Version: version})
 	return Apply(t, state, commands...)
+}
+
+// Nodes returns an edit that adds the nodes n0, n1 and so on, without settings.
+func Nodes(count int) (edit fleet.Edit) {
+	for i := range count {
+		edit.Puts = append(edit.Puts, fleet.Put(fleet.Node{Name: fmt.Sprint("n", i)}).Puts...)
+	}
+	return edit
 }
