@@ -1,5 +1,5 @@
 // Package liveness finds out within seconds whether a node has died. Every controller probes the nodes that it has not
-// heard of for a while, and records what it finds in its journal. Package observe concludes from the results of all
+// heard of for a while, and records what it finds in its journal. observe/dead.go concludes from the results of all
 // controllers.
 //
 // A node is missed once its report is overdue and five probes in a row had no answer. So one lost report is no death,

@@ -171,42 +171,8 @@ func (j *Journal) present(r *record, now time.Time) fleet.Boot {
 			b.UnorderedReboots++
 		}
 	}
-	b.Lost = j.view.lostAt(c.misses, now)
-	b.ProbesBlocked = len(c.blocked) > 0 && j.view.controllers-len(c.blocked) < j.view.missesNeeded()
-	if !b.Panicked.IsZero() {
-		b.Lost = b.Panicked
-	}
-	for _, at := range []*time.Time{&b.Lost, &b.PoweredOff} {
-		if at.After(now) { // it has happened, by the clock of another controller; see ClockTolerance
-			*at = now
-		}
-	}
-	silentFrom := b.LastSeen.Add(j.unwatchedSince(b.LastSeen) + fleet.SilentAfter)
-	if b.PoweredOff.IsZero() && b.Lost.IsZero() {
-		b.Unconfirmed = now.Sub(b.LastSeen) > fleet.ReportsWithin && j.view.mayHaveMissed(silentFrom, now)
-		j.grace.apply(&b, now)
-	}
-	b.Unwatched = j.unwatchedSince(b.LastSeen)
-	if b.Panicked.IsZero() && b.IsSilent(now) {
-		b.Panicked, b.Panic = c.panic.At, c.panic.Detail
-	}
-	explainSilence(&b, c.order, now)
+	j.judgeSilence(&b, c, now)
 	return b
-}
-
-// explainSilence takes the silence of a boot for what a controller has ordered, if it has ordered anything.
-func explainSilence(b *fleet.Boot, order Sighting, now time.Time) {
-	orderedOff := order.Kind != "" && order.Kind != kindPower
-	switch {
-	case b.PoweredOffBy != "":
-	case orderedOff && b.IsSilent(now):
-		b.PoweredOff, b.PoweredOffBy = cmp.Or(b.PoweredOff, b.Lost, b.LastSeen), order.Detail
-	case orderedOff && now.Sub(order.At) < orderWindow && !b.Rebooting, b.Health.PoweringOff && !b.IsSilent(now):
-		b.ShuttingDown = true
-	case !b.PoweredOff.IsZero() || !b.Panicked.IsZero() || now.Sub(b.LastSeen)-b.Unwatched >= restartGap:
-	case b.Rebooting || order.Kind == kindPower && b.IsSilent(now):
-		b.Restarting, b.Lost = true, time.Time{}
-	}
 }
 
 // Present returns the present boot of a node. It is zero if there is none. Until its agent has found the hardware, it

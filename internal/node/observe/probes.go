@@ -19,9 +19,6 @@ const (
 	ProbeBlocked  ProbeResult = "blocked"  // it reports and never answers, as behind a firewall
 )
 
-// vetoWindow is how long after the misses of two controllers a third may still find that the node answers.
-const vetoWindow = 3 * time.Second
-
 // A view is what this controller sees of the others.
 type view struct {
 	self        string
@@ -64,23 +61,6 @@ func (v view) lacksReports(now time.Time) bool {
 // mayHaveMissed reports whether this controller may lack reports that were sent before a time.
 func (v view) mayHaveMissed(before, now time.Time) bool {
 	return v.lacksReports(now) && (v.cutOffFrom.Before(before) || !v.joined)
-}
-
-// missesNeeded returns how many controllers must miss a node before it is dead.
-func (v view) missesNeeded() int {
-	if v.controllers == 1 {
-		return 1
-	}
-	return 2
-}
-
-// lostAt returns when enough controllers had missed a node, or the zero time.
-func (v view) lostAt(misses []Sighting, now time.Time) time.Time {
-	needed := v.missesNeeded()
-	if len(misses) < needed || now.Sub(misses[needed-1].At) < vetoWindow {
-		return time.Time{}
-	}
-	return misses[needed-1].At.Add(vetoWindow)
 }
 
 // A Target is a running node whose agent answers probes.
