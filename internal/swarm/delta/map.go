@@ -13,7 +13,6 @@ import (
 	"sort"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/seeder"
 )
 
 // A Map lists the parts of the blob New that can be made of the blob Old. The zero value lists none.
@@ -57,18 +56,6 @@ func (m Map) within(off, length int64) (runs []Run, whole bool) {
 		}
 	}
 	return nil, false
-}
-
-// Missing returns how many bytes of the new blob must be fetched. The swarm sends only whole pieces.
-func (m Map) Missing() (bytes int64) {
-	pieceLength := seeder.PieceLength(m.New.Size)
-	for off := int64(0); off < m.New.Size; off += pieceLength {
-		length := min(pieceLength, m.New.Size-off)
-		if _, whole := m.within(off, length); !whole {
-			bytes += length
-		}
-	}
-	return bytes
 }
 
 // ErrNotMapped means that the old blob lacks some of the requested bytes.

@@ -50,45 +50,18 @@ func (m *Manager) Map(old, next fleet.Digest) *delta.Map {
 func (m *Manager) computeMap(old, next fleet.Digest) *delta.Map {
 	if from := m.Blobs.BlockIndex(old); from != nil {
 		if to := m.Blobs.BlockIndex(next); to != nil {
-			return new(mapBlocks(from, to))
+			return &delta.Map{Old: from.Blob, New: to.Blob, Runs: delta.SharedRuns(blocksOf(from), blocksOf(to))}
 		}
 	}
 	return nil
 }
 
-// mapBlocks returns the map of all blocks of next that old has too, and of the zeros between blocks.
-func mapBlocks(old, next *blockindex.Index) delta.Map {
-	first := make(map[blockindex.Sum]int, len(old.Blocks))
-	for i, b := range slices.Backward(old.Blocks) {
-		first[b.Sum] = i
+func blocksOf(x *blockindex.Index) []delta.Block {
+	blocks := make([]delta.Block, len(x.Blocks))
+	for i, b := range x.Blocks {
+		blocks[i] = delta.Block{Offset: b.Offset, Length: b.Length, Sum: b.Sum}
 	}
-	m := delta.Map{Old: old.Blob, New: next.Blob}
-	expected := 0 // the block of old after the last one that was used. Preferring it keeps runs long.
-	for i, b := range next.Blocks {
-		at, found := expected, true
-		if at == len(old.Blocks) || old.Blocks[at].Sum != b.Sum {
-			at, found = first[b.Sum]
-		}
-		padding := delta.Run{To: b.End(), From: delta.Zeros, Length: paddingAfter(next, i)}
-		if found {
-			m.Append(delta.Run{To: b.Offset, From: old.Blocks[at].Offset, Length: b.Length})
-			if expected = at + 1; paddingAfter(old, at) >= padding.Length {
-				padding.From = old.Blocks[at].End()
-			}
-		}
-		if padding.Length > 0 {
-			m.Append(padding)
-		}
-	}
-	return m
-}
-
-// paddingAfter returns the number of zeros between a block and the next one.
-func paddingAfter(x *blockindex.Index, block int) int64 {
-	if block+1 == len(x.Blocks) {
-		return 0
-	}
-	return x.Blocks[block+1].Offset - x.Blocks[block].End()
+	return blocks
 }
 
 // watchRoots wakes buildIndexes whenever the state names other roots, until ctx ends. Other changes do not wake it,

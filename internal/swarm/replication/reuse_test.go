@@ -46,7 +46,7 @@ func TestAMapHasTheBlocksThatBothRootsHave(t *testing.T) {
 	} {
 		_, old := rootOf(c.old, 10)
 		_, next := rootOf(c.next, 10)
-		if got := mapBlocks(old, next).Runs; !slices.Equal(got, c.want) {
+		if got := delta.SharedRuns(blocksOf(old), blocksOf(next)); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
