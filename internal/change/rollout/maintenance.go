@@ -44,6 +44,8 @@ func maintenanceStartKind() Kind {
 	}
 }
 
+// maintenanceEndKind is the operation of samara maintenance end. A node's maintenance ends when it reaches the stage
+// return, which is after its reboot and its checks, or at once if it was never drained.
 func maintenanceEndKind() Kind {
 	return Kind{
 		Name: "maintenance-end",
