@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // Names returns the names of the overlays of a resolved node, without duplicates.
@@ -350,9 +351,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 		result.size += len(files[i].Content)
 	}
 	result.shape = shapeOf(files)
-	if !slices.Contains(t.read, of.read) {
-		t.read = append(t.read, of.read)
-	}
+	t.read = orderedset.Add(t.read, of.read)
 	if r.cached+result.size <= maxCached || of.read&(1<<inName) == 0 && r.cached <= 2*maxCached {
 		t.results[string(of.appendKey(key, of.read))] = result
 		r.cached += result.size

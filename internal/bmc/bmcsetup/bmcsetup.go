@@ -7,10 +7,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -56,9 +56,7 @@ type bmc struct {
 }
 
 func (b *bmc) record(name string) {
-	if !slices.Contains(b.changed, name) {
-		b.changed = append(b.changed, name)
-	}
+	b.changed = orderedset.Add(b.changed, name)
 }
 
 // A command is one of appendix G.

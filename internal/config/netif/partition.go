@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // fullMember is the bit of a partition key that the kernel sets in the key of every device that it creates. The name
@@ -108,8 +110,6 @@ func (p *parser) addPartition(l, parent *Link, key uint16) {
 	default:
 		l.Device, l.PKey, l.MAC = device, key, nil // its hardware address is that of the port
 		l.Parent, parent.VLANs = parent, append(parent.VLANs, l)
-		if !slices.Contains(p.Links, parent) {
-			p.Links = append(p.Links, parent)
-		}
+		p.Links = orderedset.Add(p.Links, parent)
 	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 const (
@@ -166,7 +167,7 @@ func (s Scanner) arrays(ctx context.Context, disks []fleet.FoundDisk, u users) (
 			return d.Remote != "" && (member == d.Name || exists(s.sys("block", d.Name, member)))
 		})
 	}
-	for _, dir := range glob(s.sys("block", "md*")) {
+	for _, dir := range sysfs.Glob(s.sys("block", "md*")) {
 		members, id := list(dir, "slaves"), ""
 		for _, member := range members {
 			id = cmp.Or(id, arrayOf[member])
@@ -209,7 +210,7 @@ func (s Scanner) readUsers() (users, error) {
 	for _, device := range mounttable.ParseSwaps(string(swaps)) {
 		add(device, "swap")
 	}
-	for _, dir := range glob(s.sys("block", "loop*")) {
+	for _, dir := range sysfs.Glob(s.sys("block", "loop*")) {
 		add(readText(dir, "loop/backing_file"), filepath.Base(dir))
 	}
 	return u, nil
@@ -247,7 +248,7 @@ func (s Scanner) userOf(u users, dir string) string {
 func (s Scanner) Stamp() string {
 	u, _ := s.readUsers() // a scan returns the error
 	var stamp strings.Builder
-	for _, dir := range append(s.diskDirs(), glob(s.sys("block", "md*"))...) {
+	for _, dir := range append(s.diskDirs(), sysfs.Glob(s.sys("block", "md*"))...) {
 		partitions := kernelPartitions(dir)
 		fmt.Fprintln(&stamp, readText(dir, "diskseq"), readText(dir, "ro"), readText(dir, "device/state"))
 		for _, device := range append(partitions, dir) {

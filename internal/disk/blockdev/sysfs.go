@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // Values of fleet.FoundDisk.Remote. A network block device has the name of its driver.
@@ -56,11 +57,6 @@ func exists(parts ...string) bool {
 	return err == nil
 }
 
-func glob(parts ...string) []string {
-	found, _ := filepath.Glob(filepath.Join(parts...)) // the patterns are valid
-	return found
-}
-
 // list returns the names in a directory.
 func list(parts ...string) (names []string) {
 	entries, _ := os.ReadDir(filepath.Join(parts...))
@@ -94,7 +90,7 @@ func ancestor(path, prefix string) string {
 
 // kernelPartitions returns the directories of the partitions that the kernel has for a disk.
 func kernelPartitions(dir string) (dirs []string) {
-	for _, file := range glob(dir, filepath.Base(dir)+"*", "partition") {
+	for _, file := range sysfs.Glob(dir, filepath.Base(dir)+"*", "partition") {
 		dirs = append(dirs, filepath.Dir(file))
 	}
 	return dirs
@@ -102,7 +98,7 @@ func kernelPartitions(dir string) (dirs []string) {
 
 // diskDirs returns the directories of the disks. With NVMe's native multipath, a hidden device is a path to another.
 func (s Scanner) diskDirs() []string {
-	return slices.DeleteFunc(glob(s.sys("block", "*")), func(dir string) bool {
+	return slices.DeleteFunc(sysfs.Glob(s.sys("block", "*")), func(dir string) bool {
 		name := filepath.Base(dir)
 		if s.Only != nil {
 			return !slices.Contains(s.Only, name)
@@ -172,8 +168,8 @@ func (s Scanner) Probing() bool {
 		const disk = "0" // the peripheral device type
 		return readText(device, "type") == disk && linkName(device, "driver") == "sd" && !exists(device, "block")
 	}
-	return slices.ContainsFunc(glob(s.sys("class/nvme/*")), isStarting) ||
-		slices.ContainsFunc(glob(s.sys("bus/scsi/devices/*")), lacksDisk)
+	return slices.ContainsFunc(sysfs.Glob(s.sys("class/nvme/*")), isStarting) ||
+		slices.ContainsFunc(sysfs.Glob(s.sys("bus/scsi/devices/*")), lacksDisk)
 }
 
 // describeAll returns the disks without their contents, by bus path.
@@ -253,7 +249,7 @@ func (s Scanner) describe(dir string) (d fleet.FoundDisk, wwid string) {
 // those of the hidden devices nvme0c*n1.
 func (s Scanner) describeNVMe(d *fleet.FoundDisk, dir string) (wwid string) {
 	subsystem, namespace, _ := strings.Cut(strings.TrimPrefix(d.Name, "nvme"), "n")
-	paths := glob(s.sys("block", "nvme"+subsystem+"c*n"+namespace))
+	paths := sysfs.Glob(s.sys("block", "nvme"+subsystem+"c*n"+namespace))
 	controller := resolve(append(paths, dir)[0], "device")
 	d.Kind, d.Serial, d.Model = fleet.DiskNVMe, readText(dir, "device/serial"), readText(dir, "device/model")
 	nsid, wwid := readText(dir, "nsid"), readText(dir, "wwid")

@@ -10,13 +10,13 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/internal/disk/gpt"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // A Device is a block device to erase.
@@ -54,9 +54,7 @@ func eraseDrive(ctx context.Context, devices []Device, methods []method, progres
 		if err != nil {
 			return "", err
 		}
-		if !slices.Contains(used, name) {
-			used = append(used, name)
-		}
+		used = orderedset.Add(used, name)
 	}
 	for i, d := range disks {
 		if err := d.writeTable(devices[i].GUID); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/blockindex"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
@@ -116,9 +117,7 @@ func newestRoots(state fleet.State, image string) (roots []fleet.Blob) {
 	for _, versions := range [][]fleet.ImageVersion{own, others} {
 		slices.SortFunc(versions, func(a, b fleet.ImageVersion) int { return b.Imported.Compare(a.Imported) })
 		for _, v := range versions {
-			if !slices.Contains(roots, v.Root) {
-				roots = append(roots, v.Root)
-			}
+			roots = orderedset.Add(roots, v.Root)
 		}
 	}
 	return roots
