@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -183,4 +184,33 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestModulesHaveNoImportCycle(t *testing.T) {
+	imports := regexp.MustCompile(`(?m)^(?:import|(?:import|export|\})[^"\n]* from) "\./([\w-]+\.js)"`)
+	checked := map[string]bool{}
+	var visit func(module string, importers []string)
+	visit = func(module string, importers []string) {
+		if slices.Contains(importers, module) {
+			t.Fatalf("import cycle: %s -> %s", strings.Join(importers, " -> "), module)
+		}
+		if checked[module] {
+			return
+		}
+		checked[module] = true
+		source, err := os.ReadFile(filepath.Join("page", module))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range imports.FindAllSubmatch(source, -1) {
+			visit(string(match[1]), append(importers, module))
+		}
+	}
+	modules, err := filepath.Glob("page/*.js")
+	if len(modules) == 0 {
+		t.Fatalf("found no modules: %v", err)
+	}
+	for _, module := range modules {
+		visit(filepath.Base(module), nil)
+	}
 }

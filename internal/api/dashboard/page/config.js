@@ -6,7 +6,7 @@ import { confirmPatch, edit, lockNotice } from "./edit.js";
 import { count, number } from "./format.js";
 import { load } from "./live.js";
 import { overlayLink, overlaysView } from "./overlays.js";
-import { href, selectionHref } from "./route.js";
+import { configTabs, href, selectionHref } from "./route.js";
 import { unknownView } from "./unknown.js";
 import { usersView } from "./users.js";
 import { card, imageLink, loaded, note, table } from "./widgets.js";
@@ -17,23 +17,23 @@ import { card, imageLink, loaded, note, table } from "./widgets.js";
  * @import { Route } from "./route.js"
  */
 
-/** @type {[view: string, label: string, show: (route: Route) => Child[]][]} */
-const tabs = [
-  ["profiles", "Profiles", profilesView],
-  ["overlays", "Overlays", overlaysView],
-  ["networks", "Networks", networksView],
-  ["users", "Users", usersView],
-  ["unknown", "Unknown machines", unknownView],
-];
+/** @type {Record<(typeof configTabs)[number][0], (route: Route) => Child[]>} */
+const tabViews = {
+  profiles: profilesView,
+  overlays: overlaysView,
+  networks: networksView,
+  users: usersView,
+  unknown: unknownView,
+};
 
 /** @param {Route} route to one of the tabs */
 export function configView(route) {
   return [
     h("h1.hidden", {}, "Configuration"),
-    h("nav.sections", { "aria-label": "Configuration" }, tabs.map(([view, label]) =>
+    h("nav.sections", { "aria-label": "Configuration" }, configTabs.map(([view, label]) =>
       h("a", { href: href(view), "aria-current": view === route.view && "page" }, label))),
     lockNotice(),
-    ...tabs.flatMap(([view, , show]) => view === route.view ? show(route) : []),
+    ...configTabs.flatMap(([view]) => view === route.view ? tabViews[view](route) : []),
   ];
 }
 

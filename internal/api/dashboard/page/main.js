@@ -9,7 +9,7 @@ import { cluster, follow, forgetUnused, isLost, isStale, limit, session, stream 
 import { loginPage, returnFromProvider } from "./login.js";
 import { operationsView } from "./operations.js";
 import { silencesView } from "./problems.js";
-import { href, mapSelection, parseRoute } from "./route.js";
+import { configTabs, href, mapSelection, parseRoute } from "./route.js";
 import { searchBox } from "./search.js";
 import { loadRows, tableView } from "./table.js";
 import { arrive, restoreAfter } from "./trail.js";
@@ -50,6 +50,10 @@ function deferred(name) {
 const nodeView = deferred("nodeView"), configView = deferred("configView");
 
 /** @type {[string, Page][]} */
+const configPages = configTabs.map(([view], i) =>
+  [view, i === 0 ? { title: "Configuration", show: configView } : { show: configView }]);
+
+/** @type {[string, Page][]} */
 const pages = [
   ["", { title: "Cluster", show: clusterView, scoped: true }],
   ["silences", { show: silencesView }],
@@ -62,11 +66,7 @@ const pages = [
   ["images", { title: "Images", show: deferred("imagesView") }],
   ["hardware", { title: "Hardware", show: deferred("hardwareView"), scoped: true }],
   ["operations", { title: "Operations", show: operationsView, scoped: true }],
-  ["profiles", { title: "Configuration", show: configView }],
-  ["overlays", { show: configView }],
-  ["networks", { show: configView }],
-  ["users", { show: configView }],
-  ["unknown", { show: configView }],
+  ...configPages,
   ["controllers", { title: "Controllers", show: controllersView, scoped: true }],
   ["history", { title: "History", show: deferred("historyView"), scoped: true }],
 ];

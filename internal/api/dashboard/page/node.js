@@ -9,11 +9,12 @@ import { logsCard } from "./logs.js";
 import { lookOf } from "./looks.js";
 import { nodeMenus } from "./menus.js";
 import { driftCard, lamp, lampButtons, sensorsCard } from "./ondemand.js";
+import { problem } from "./problems.js";
 import { href, selectionHref } from "./route.js";
 import { rackSelection } from "./selection.js";
 import {
-  badge, card, eventTable, facts, imageLink, loaded, note, operationLink, preformatted, problem, stateOf, table,
-  timeOf, warnings,
+  badge, card, eventTable, facts, imageLink, loaded, note, operationLink, preformatted, stateOf, table, timeOf,
+  warnings,
 } from "./widgets.js";
 
 /** @import { Loaded } from "./live.js" */

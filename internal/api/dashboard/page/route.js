@@ -4,6 +4,15 @@ import { withQuery } from "./api.js";
 
 /** @typedef {{view: string, name: string, query: URLSearchParams}} Route */
 
+/** The tabs of the configuration, in their order. */
+export const configTabs = /** @type {const} */ ([
+  ["profiles", "Profiles"],
+  ["overlays", "Overlays"],
+  ["networks", "Networks"],
+  ["users", "Users"],
+  ["unknown", "Unknown machines"],
+]);
+
 /**
  * @param {string} hash
  * @returns {Route}

@@ -6,8 +6,6 @@ import { cluster, limit } from "./live.js";
 import { describe, lookOf, symbol } from "./looks.js";
 import { href, selectionHref } from "./route.js";
 
-export { problem } from "./problems.js";
-
 /** @import { Child } from "./dom.js" */
 
 /**
