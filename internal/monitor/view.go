@@ -244,6 +244,6 @@ func (v *View) Checker() precheck.Checker {
 		Boots:     v.Boots,
 		Running:   v.Running,
 		RanLast:   v.problems.RanLast,
-		Addresses: v.from.Addresses,
+		Addresses: func() map[string]fleet.Addresses { return read(v.from.Addresses) },
 	}
 }
