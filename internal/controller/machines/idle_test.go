@@ -2,7 +2,6 @@ package machines
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
 	"testing"
 	"time"
@@ -37,7 +36,7 @@ func BenchmarkIdleLeader(b *testing.B) {
 	store := &leadingStore{}
 	store.log.Reset(statetest.Cluster(b, statetest.Nodes(5000)))
 	m := NewPower(store.State, observe.New(nil, time.Now), nil, nil)
-	r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+	r := newTestRollouts(store, m)
 	now := time.Now()
 	r.now = func() time.Time { return now }
 	r.BeginTerm()
