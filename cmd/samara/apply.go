@@ -120,7 +120,7 @@ func (a *app) apply(cmd *cobra.Command, f applyFlags, o api.ChangeOptions, yes b
 }
 
 // formatPreserved returns the fields that an apply keeps although its files lack them.
-func formatPreserved(all []api.ManagedGroup) string {
+func formatPreserved(all []ownership.ManagedGroup) string {
 	if len(all) == 0 {
 		return ""
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/monitor/explain"
 )
 
 func newExplain(a *app) *cobra.Command {
@@ -29,7 +30,7 @@ boot, show the reasons and how to fix them. Nothing is started or changed.`,
 	})
 }
 
-func formatExplanation(e api.Explanation) string {
+func formatExplanation(e explain.Explanation) string {
 	var t table
 	t.add("node", e.Node)
 	t.add("boots", map[bool]string{true: "yes", false: "no"}[e.Boots])

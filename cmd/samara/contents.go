@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/difference"
 )
 
 // fieldsBesideContents returns the fields of an object that add something to its Files: no digests and sizes, and not
@@ -25,14 +26,14 @@ func fieldsBesideContents(d api.Difference) []api.Field {
 const maxOmitted = 20
 
 // writeContents writes the text differences of an overlay's files, and then the files that have none, with the reason.
-func writeContents(b *strings.Builder, files []api.FileDifference) {
+func writeContents(b *strings.Builder, files []difference.FileDifference) {
 	for _, f := range files {
 		for line := range strings.Lines(f.Diff) {
 			b.WriteString("    " + line)
 		}
 	}
-	omitted := slices.DeleteFunc(slices.Clone(files), func(f api.FileDifference) bool { return f.Omitted == "" })
-	for _, all := range groupBy(omitted, func(f api.FileDifference) string { return f.Omitted }) {
+	omitted := slices.DeleteFunc(slices.Clone(files), func(f difference.FileDifference) bool { return f.Omitted == "" })
+	for _, all := range groupBy(omitted, func(f difference.FileDifference) string { return f.Omitted }) {
 		reason := all[0].Omitted
 		for _, f := range all[:min(len(all), maxOmitted)] {
 			fmt.Fprintf(b, "    %s\n", printable(f.Action+" "+f.Path+": "+reason))

@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/difference"
 )
 
 func TestContentsStandInPlaceOfDigests(t *testing.T) {
@@ -17,12 +18,12 @@ func TestContentsStandInPlaceOfDigests(t *testing.T) {
 		{Name: "files./a.size", Is: "2"},
 		{Name: "files./b.mode", Was: "0644", Is: "0600"},
 	}
-	overlay := func(name string, files ...api.FileDifference) api.Difference {
+	overlay := func(name string, files ...difference.FileDifference) api.Difference {
 		return api.Difference{Kind: "overlay", Name: name, Action: "set", Fields: fields, Files: files}
 	}
 	got := formatDifferences([]api.Difference{
-		overlay("one", api.FileDifference{Path: "/a", Action: "add", Diff: "@@ -0,0 +1,1 @@\n+x\n"}),
-		overlay("two", api.FileDifference{Path: "/a", Action: "add", Omitted: "hidden"}),
+		overlay("one", difference.FileDifference{Path: "/a", Action: "add", Diff: "@@ -0,0 +1,1 @@\n+x\n"}),
+		overlay("two", difference.FileDifference{Path: "/a", Action: "add", Omitted: "hidden"}),
 		overlay("of-an-older-controller"),
 	}, nil, true)
 	const want = `set overlay one: files./b.mode 0644 -> 0600
@@ -42,12 +43,12 @@ set overlay of-an-older-controller
 }
 
 func TestManyOmittedFilesAreCounted(t *testing.T) {
-	var files []api.FileDifference
+	var files []difference.FileDifference
 	for i := range maxOmitted + 3 {
-		files = append(files, api.FileDifference{Path: fmt.Sprint("/", i), Action: "add", Omitted: "too large"})
+		files = append(files, difference.FileDifference{Path: fmt.Sprint("/", i), Action: "add", Omitted: "too large"})
 	}
 	var b strings.Builder
-	writeContents(&b, append(files, api.FileDifference{Path: "/x", Action: "set", Omitted: "missing"}))
+	writeContents(&b, append(files, difference.FileDifference{Path: "/x", Action: "set", Omitted: "missing"}))
 	const end = "    and 3 more files, which -o json lists: too large\n    set /x: missing\n"
 	if got := b.String(); !strings.HasSuffix(got, end) || strings.Count(got, "\n") != maxOmitted+2 {
 		t.Errorf("got\n%s\nwant %d lines and then\n%s", got, maxOmitted, end)

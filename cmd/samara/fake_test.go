@@ -43,6 +43,8 @@ import (
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -216,9 +218,9 @@ type fakeController struct {
 	began  time.Time
 	mu     sync.Mutex
 	leader string
-	swarm  api.SwarmView // but its Image
-	asking bool          // the unknown machine asks now
-	roots  sync.Map      // []byte by fleet.Digest
+	swarm  tracker.SwarmView // but its Image
+	asking bool              // the unknown machine asks now
+	roots  sync.Map          // []byte by fleet.Digest
 
 	prefetched int64 // bytes that p1 has of its next image
 
@@ -370,7 +372,8 @@ func (m *fakeController) Status() api.Status {
 	leader := m.leader
 	m.mu.Unlock()
 	s := api.Status{ID: "head", Version: "1.0", Role: "leader", Leader: leader, Quorum: leader != "", Uptime: 90 * time.Minute, Members: 1,
-		Blobs: api.BlobUsage{Count: 4, Bytes: 600e6}, Disk: api.DiskUsage{Free: 70e9, Size: 100e9}, Seeding: api.Seeding{Torrents: 1, Peers: 2, OriginBytes: 523e6}}
+		Blobs: api.BlobUsage{Count: 4, Bytes: 600e6}, Disk: api.DiskUsage{Free: 70e9,
+			Size: 100e9}, Seeding: replication.Seeding{Torrents: 1, Peers: 2, OriginBytes: 523e6}}
 	return s
 }
 
@@ -532,7 +535,7 @@ func fakeBackup(_ context.Context, r *api.Request, w *api.StreamWriter) error {
 	return nil
 }
 
-func (m *fakeController) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
+func (m *fakeController) Swarm(ref fleet.ImageRef) (tracker.SwarmView, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.swarm
@@ -540,28 +543,29 @@ func (m *fakeController) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 	return v, nil
 }
 
-func (m *fakeController) BannedPeers() []api.BannedPeer {
+func (m *fakeController) BannedPeers() []problem.BannedPeer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.swarm.BannedPeers
 }
 
-func doneSwarm() api.SwarmView {
-	return api.SwarmView{
-		Image: fleet.ImageRef{Name: "debian", Version: 3}, Size: 1.2e9, Pieces: 1200, Nodes: api.SwarmNodes{Total: 312, Complete: 312}, Sent: 1.236e9, Ratio: 1.03,
-		Controllers: []api.SwarmController{{ID: "head1", Alive: true, Seeds: true, Sent: 1.236e9, Ratio: 1.03}},
-		Racks:       []api.SwarmRack{{Name: "r1", Nodes: 312, Complete: 312, Have: 1}},
+func doneSwarm() tracker.SwarmView {
+	return tracker.SwarmView{
+		Image: fleet.ImageRef{Name: "debian", Version: 3}, Size: 1.2e9, Pieces: 1200,
+		Nodes: tracker.SwarmNodes{Total: 312, Complete: 312}, Sent: 1.236e9, Ratio: 1.03,
+		Controllers: []replication.SwarmController{{ID: "head1", Alive: true, Seeds: true, Sent: 1.236e9, Ratio: 1.03}},
+		Racks:       []tracker.SwarmRack{{Name: "r1", Nodes: 312, Complete: 312, Have: 1}},
 	}
 }
 
 // busySwarm has 21 racks of 10 nodes: r1 to r5 are complete, r6 to r19 partial, r20 and r21 empty.
-func busySwarm() api.SwarmView {
+func busySwarm() tracker.SwarmView {
 	v := doneSwarm()
-	v.Nodes = api.SwarmNodes{Total: 210, Complete: 50, Fetching: 140, Silent: 20, Paused: 2}
+	v.Nodes = tracker.SwarmNodes{Total: 210, Complete: 50, Fetching: 140, Silent: 20, Paused: 2}
 	v.Rate, v.ETA = 1.4e9, 90*time.Second
 	v.Racks = nil
 	for i := 1; i <= 21; i++ {
-		r := api.SwarmRack{Name: fmt.Sprintf("r%02d", i), Nodes: 10}
+		r := tracker.SwarmRack{Name: fmt.Sprintf("r%02d", i), Nodes: 10}
 		switch {
 		case i <= 5:
 			r.Complete, r.Have = 10, 1
@@ -570,7 +574,7 @@ func busySwarm() api.SwarmView {
 		}
 		v.Racks = append(v.Racks, r)
 	}
-	v.Controllers = []api.SwarmController{
+	v.Controllers = []replication.SwarmController{
 		{ID: "head1", Alive: true, Seeds: true, Peers: 64, Sent: 600e6, Copied: 1.2e9, Ratio: 0.5, Rate: 24e6, Unsent: 12},
 		{ID: "head2", Alive: true, Unsent: 1200},
 		{ID: "head3", Sent: 636e6, Ratio: 0.53},
@@ -578,12 +582,12 @@ func busySwarm() api.SwarmView {
 	return v
 }
 
-func sickSwarm() api.SwarmView {
+func sickSwarm() tracker.SwarmView {
 	v := doneSwarm()
-	v.Nodes = api.SwarmNodes{Total: 312, Complete: 311, Fetching: 1}
-	v.Racks = []api.SwarmRack{{Nodes: 2, Complete: 2, Have: 1}, {Name: "r1", Nodes: 310, Complete: 309, Have: 0.999}}
-	v.Stragglers = []api.Straggler{{Node: "n9", Rack: "r1", Have: 0.997, Rate: 120e3, Reason: "its link is slow"}}
-	v.BannedPeers = []api.BannedPeer{{Node: "n7", Address: netip.MustParseAddr("10.1.0.7"), BannedBy: 4}}
+	v.Nodes = tracker.SwarmNodes{Total: 312, Complete: 311, Fetching: 1}
+	v.Racks = []tracker.SwarmRack{{Nodes: 2, Complete: 2, Have: 1}, {Name: "r1", Nodes: 310, Complete: 309, Have: 0.999}}
+	v.Stragglers = []tracker.Straggler{{Node: "n9", Rack: "r1", Have: 0.997, Rate: 120e3, Reason: "its link is slow"}}
+	v.BannedPeers = []problem.BannedPeer{{Node: "n7", Address: netip.MustParseAddr("10.1.0.7"), BannedBy: 4}}
 	return v
 }
 

@@ -75,7 +75,7 @@ func historyTable(entries []api.HistoryEntry, whole bool) table {
 const maxNames = 5
 
 // summarize returns "set node n[1-6] (rack)".
-func summarize(n api.ChangedNames, whole bool) string {
+func summarize(n difference.ChangedNames, whole bool) string {
 	names, more := n.Names, n.More
 	if !whole && n.Kind != fleet.ObjectNode && len(names) > maxNames {
 		more += len(names) - maxNames

@@ -13,7 +13,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 // publish adds a version whose root is a file: publish IMAGE FILE. With "!" the controller serves it damaged, and
@@ -43,7 +43,7 @@ type memoryBlob struct{ *io.SectionReader }
 func (memoryBlob) Close() error { return nil }
 
 // OpenRoot opens a root that publish has added.
-func (m *fakeController) OpenRoot(d fleet.Digest) (api.BlobReader, error) {
+func (m *fakeController) OpenRoot(d fleet.Digest) (replication.BlobReader, error) {
 	root, ok := m.roots.Load(d)
 	if !ok {
 		return nil, fmt.Errorf("blob %s: %w", d.Short(), fleet.ErrNotFound)

@@ -92,7 +92,7 @@ func TestTablesShowAPendingRebootAndFieldsKeepTheirValues(t *testing.T) {
 		{api.NodeView{RebootPending: []string{"init"}, Warnings: []string{"a warning"}},
 			"ready, reboot pending (init): a warning", "ready: a warning"},
 	} {
-		c.node.State = api.StateReady
+		c.node.State = nodestate.StateReady
 		table, field := nodeItem(&c.node, now, false).state, nodeItem(&c.node, now, true).state
 		if table != c.table || field != c.field {
 			t.Errorf("%v: got %q and %q, want %q and %q", c.node.RebootPending, table, field, c.table, c.field)

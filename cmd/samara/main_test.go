@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
@@ -246,7 +246,7 @@ func swarm(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: swarm done|busy|sick")
 	}
-	v, ok := map[string]api.SwarmView{"done": doneSwarm(), "busy": busySwarm(), "sick": sickSwarm()}[args[0]]
+	v, ok := map[string]tracker.SwarmView{"done": doneSwarm(), "busy": busySwarm(), "sick": sickSwarm()}[args[0]]
 	if !ok {
 		ts.Fatalf("no swarm %q", args[0])
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 func newNodeAttest(a *app) *cobra.Command {
@@ -63,7 +64,7 @@ of firmware is reported until you use --accept-firmware.`,
 func (a *app) showTrust(cmd *cobra.Command, selection string) error {
 	var failed []string
 	err := a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-		all, err := orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]api.Trust, error) {
+		all, err := orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]nodestate.Trust, error) {
 			return c.Attestations(ctx, selection)
 		})
 		for _, t := range all {
@@ -83,8 +84,8 @@ func (a *app) showTrust(cmd *cobra.Command, selection string) error {
 }
 
 // trustsTable has a row for the nodes with the same result.
-func trustsTable(all []api.Trust) table {
-	cells := func(t api.Trust) [4]string {
+func trustsTable(all []nodestate.Trust) table {
+	cells := func(t nodestate.Trust) [4]string {
 		note := cmp.Or(t.Refused.Reason, t.Boot.Reason)
 		if note == "" && t.FirmwareChange != "" {
 			note = "changed: " + t.FirmwareChange
@@ -93,7 +94,7 @@ func trustsTable(all []api.Trust) table {
 	}
 	t := table{head: []string{"NODE", "MODE", "SECURE BOOT", "RESULT", "NOTE"}}
 	for _, alike := range groupBy(all, cells) {
-		nodes := hostlist.Fold(mapSlice(alike, func(t api.Trust) string { return t.Node }))
+		nodes := hostlist.Fold(mapSlice(alike, func(t nodestate.Trust) string { return t.Node }))
 		row := cells(alike[0])
 		t.add(orDashes(append([]string{nodes}, row[:]...)...)...)
 	}
@@ -101,7 +102,7 @@ func trustsTable(all []api.Trust) table {
 }
 
 // trustTable describes one node in words.
-func trustTable(n api.Trust) (t table) {
+func trustTable(n nodestate.Trust) (t table) {
 	t.add("node", n.Node)
 	t.add("attestation", string(n.Mode))
 	t.add("result", n.State)
@@ -143,7 +144,7 @@ func describeTPM(t fleet.EnrolledTPM) string {
 	return fmt.Sprintf("%s, %s at %s", t.Key.Short(), how, t.Enrolled.Local().Format(time.DateTime))
 }
 
-func describeAttestedBoot(n api.Trust) string {
+func describeAttestedBoot(n nodestate.Trust) string {
 	const sent = "shim, GRUB, kernel, initramfs and arguments are those that controllers sent"
 	switch b := n.Boot; {
 	case !n.Running:

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -74,7 +75,7 @@ func (a *app) orderWipe(cmd *cobra.Command, q api.WipeRequest, yes bool, o api.C
 		if err != nil {
 			return err
 		}
-		q.Select = hostlist.Fold(mapSlice(plan.Nodes, func(n api.WipeNode) string { return n.Name }))
+		q.Select = hostlist.Fold(mapSlice(plan.Nodes, func(n diskcheck.WipeNode) string { return n.Name }))
 		_, q.Serials = wipedDisks(plan)
 		if asks {
 			if err := printAside(cmd, a.formatWipeDisks(cmd, plan)); err != nil {
@@ -148,7 +149,7 @@ func formatCanceledWipe(ch api.WipeChange, selection string) string {
 		const text = "no wipe is pending or has failed; samara node wipe %s --status shows the last one\n"
 		return fmt.Sprintf(text, phrase.ShellWord(selection))
 	}
-	text := fleet.FoldNames(mapSlice(ch.Nodes, func(n api.WipeNode) string { return n.Name })) + ": wipe canceled"
+	text := fleet.FoldNames(mapSlice(ch.Nodes, func(n diskcheck.WipeNode) string { return n.Name })) + ": wipe canceled"
 	if ch.DryRun {
 		text += " (dry run)"
 	}

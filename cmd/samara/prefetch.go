@@ -75,10 +75,10 @@ func (a *app) completeImageAndNodes(
 	return a.completeNodes(cmd, args, word)
 }
 
-func isUnable(g api.PrefetchGroup) bool { return g.State == rollout.PrefetchUnable }
+func isUnable(g rollout.PrefetchGroup) bool { return g.State == rollout.PrefetchUnable }
 
 // nodesIn returns the nodes of the groups that keep accepts.
-func nodesIn(groups []api.PrefetchGroup, keep func(api.PrefetchGroup) bool) (nodes []string) {
+func nodesIn(groups []rollout.PrefetchGroup, keep func(rollout.PrefetchGroup) bool) (nodes []string) {
 	for _, g := range groups {
 		if keep(g) {
 			nodes = append(nodes, g.Nodes...)
@@ -90,12 +90,12 @@ func nodesIn(groups []api.PrefetchGroup, keep func(api.PrefetchGroup) bool) (nod
 // waitForPrefetch shows the progress of the nodes that were asked until none is fetching, and returns all groups then.
 // A node that is unable by then has failed.
 func (a *app) waitForPrefetch(
-	cmd *cobra.Command, image fleet.ImageRef, groups []api.PrefetchGroup,
-) ([]api.PrefetchGroup, error) {
-	leftOut := slices.DeleteFunc(slices.Clone(groups), func(g api.PrefetchGroup) bool { return !isUnable(g) })
+	cmd *cobra.Command, image fleet.ImageRef, groups []rollout.PrefetchGroup,
+) ([]rollout.PrefetchGroup, error) {
+	leftOut := slices.DeleteFunc(slices.Clone(groups), func(g rollout.PrefetchGroup) bool { return !isUnable(g) })
 	asked := slices.DeleteFunc(groups, isUnable)
 	q := api.PrefetchRequest{Image: image}
-	q.Select = hostlist.Fold(nodesIn(asked, func(api.PrefetchGroup) bool { return true }))
+	q.Select = hostlist.Fold(nodesIn(asked, func(rollout.PrefetchGroup) bool { return true }))
 	bar := a.newProgressBar(cmd)
 	defer bar.close()
 	err := a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
@@ -125,7 +125,7 @@ func (a *app) waitForPrefetch(
 }
 
 // prefetchProgress returns the progress of the nodes that fetch or are complete. It has no step if none fetches.
-func prefetchProgress(groups []api.PrefetchGroup) (p api.Progress) {
+func prefetchProgress(groups []rollout.PrefetchGroup) (p api.Progress) {
 	var complete, all int
 	for _, g := range groups {
 		switch g.State {
@@ -143,11 +143,11 @@ func prefetchProgress(groups []api.PrefetchGroup) (p api.Progress) {
 }
 
 // checkPrefetch returns an error if no node can take an image, or after a wait, if one lacks it that was asked.
-func checkPrefetch(image fleet.ImageRef, groups []api.PrefetchGroup, waited bool) error {
-	if len(groups) > 0 && !slices.ContainsFunc(groups, func(g api.PrefetchGroup) bool { return !isUnable(g) }) {
+func checkPrefetch(image fleet.ImageRef, groups []rollout.PrefetchGroup, waited bool) error {
+	if len(groups) > 0 && !slices.ContainsFunc(groups, func(g rollout.PrefetchGroup) bool { return !isUnable(g) }) {
 		return fmt.Errorf("none of these nodes can prefetch %s; they download it when they boot it", image)
 	}
-	lacking := nodesIn(groups, func(g api.PrefetchGroup) bool {
+	lacking := nodesIn(groups, func(g rollout.PrefetchGroup) bool {
 		return !isUnable(g) && g.State != rollout.PrefetchRunning && g.State != rollout.PrefetchComplete
 	})
 	if waited && len(lacking) > 0 {
@@ -157,7 +157,7 @@ func checkPrefetch(image fleet.ImageRef, groups []api.PrefetchGroup, waited bool
 	return nil
 }
 
-func formatPrefetch(q api.PrefetchRequest, groups []api.PrefetchGroup, dryRun bool) string {
+func formatPrefetch(q api.PrefetchRequest, groups []rollout.PrefetchGroup, dryRun bool) string {
 	if len(groups) == 0 {
 		return fmt.Sprintf("nothing to cancel: no such node was asked to prefetch %s\n", q.Image)
 	}
@@ -169,7 +169,7 @@ func formatPrefetch(q api.PrefetchRequest, groups []api.PrefetchGroup, dryRun bo
 }
 
 // prefetchTable returns a row for each group of nodes.
-func prefetchTable(groups []api.PrefetchGroup) string {
+func prefetchTable(groups []rollout.PrefetchGroup) string {
 	t := table{head: []string{"NODES", "IMAGE", "PREFETCH", "DETAIL"}}
 	for _, g := range groups {
 		t.add(hostlist.Fold(g.Nodes), g.Image.String(), string(g.State), g.Detail())

@@ -23,7 +23,7 @@ func newRollout(a *app) *cobra.Command {
 }
 
 func newRolloutStart(a *app) *cobra.Command {
-	var q api.RolloutRequest
+	var q rollout.RolloutRequest
 	var o api.ChangeOptions
 	var yes, reboot bool
 	cmd := &cobra.Command{

@@ -21,10 +21,10 @@ import (
 )
 
 func TestTheCommandOfAPlanSendsItsRequest(t *testing.T) {
-	var got api.RolloutRequest
+	var got rollout.RolloutRequest
 	var why string
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		got, why = api.RolloutRequest{}, r.URL.Query().Get("why")
+		got, why = rollout.RolloutRequest{}, r.URL.Query().Get("why")
 		if err := json.NewDecoder(r.Body).Decode(&got); err != nil {
 			t.Error(err)
 		}
@@ -41,7 +41,7 @@ func TestTheCommandOfAPlanSendsItsRequest(t *testing.T) {
 	defer server.Close()
 
 	const reason = `it's "$HOME"`
-	for _, want := range []api.RolloutRequest{
+	for _, want := range []rollout.RolloutRequest{
 		{Select: "@all", MaxFailures: rollout.DefaultMaxFailures, Timeout: rollout.DefaultTimeout},
 		{Select: "n[1-9],!n3", Revision: "latest", MaxFailures: "0", Timeout: time.Second},
 		{

@@ -49,7 +49,7 @@ soon.`,
 
 // A reportSummary is what a report shows, as text and as a page.
 type reportSummary struct {
-	api.RolloutReport
+	rollout.RolloutReport
 	Title    string
 	Failures []rollout.FailureGroup
 	Sources  string   // who sent the image
@@ -57,7 +57,7 @@ type reportSummary struct {
 	Paused   []string // a line for each pause
 }
 
-func summarizeReport(r api.RolloutReport) reportSummary {
+func summarizeReport(r rollout.RolloutReport) reportSummary {
 	if r.Statistics == nil { // of an earlier release
 		r.Statistics = r.Summarize()
 	}

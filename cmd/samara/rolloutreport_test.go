@@ -16,8 +16,8 @@ import (
 )
 
 // exampleReport has 13 nodes, of which one fails and the last one needs twice as long as the others.
-func exampleReport() api.RolloutReport {
-	r := api.RolloutReport{RolloutView: api.RolloutView{
+func exampleReport() rollout.RolloutReport {
+	r := rollout.RolloutReport{RolloutView: api.RolloutView{
 		Rollout: fleet.Rollout{Name: "debian-5", Target: fleet.Target{Image: fleet.ImageRef{Name: "debian", Version: 5}}, State: fleet.RolloutDone, Author: "root", Started: testNow,
 			Waves: [][]string{{"n1"}, {"n2", "n3", "n4", "n5"}, {"n6", "n7", "n8", "n9", "n10", "n11", "n12", "n13"}}, Failed: map[string]string{"n7": "7 GPUs instead of 8 <script>"}},
 		Ready: []int{1, 4, 7},
@@ -30,7 +30,7 @@ func exampleReport() api.RolloutReport {
 				continue
 			}
 			at := began.Add(10 * time.Second)
-			b := api.RolloutBoot{Node: node, Wave: i + 1, FromControllers: 5e6, FromNodes: 400e6}
+			b := rollout.RolloutBoot{Node: node, Wave: i + 1, FromControllers: 5e6, FromNodes: 400e6}
 			for _, p := range []struct {
 				phase fleet.Phase
 				after int

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // statusOf returns the status that head1 reports.
@@ -122,7 +123,7 @@ func TestFormatOverview(t *testing.T) {
 		Status: api.Status{Cluster: "hall3", Revision: 7, Nodes: map[string]int{"ready": 300, "image": 100, "quarantined": 1}, Controllers: []api.ControllerView{{ID: "head1", Role: api.RoleLeader, Alive: true}},
 			Problems: []api.Problem{{What: "n7: 7 GPUs instead of 8"}}},
 		Rollouts: []api.RolloutView{{Rollout: fleet.Rollout{Name: "debian-5", State: fleet.RolloutRunning, WavesBegun: []time.Time{testNow}, Waves: [][]string{{"n1"}, {"n2", "n3"}}}, Ready: []int{1, 0}, Remaining: 4*time.Minute + time.Second}},
-		Swarms:   []api.SwarmView{sickSwarm()},
+		Swarms:   []tracker.SwarmView{sickSwarm()},
 	}
 	const want = `hall3  1/1 voters healthy, tolerates 0 failures  revision 7  03:04:05
 

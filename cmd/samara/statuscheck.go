@@ -94,7 +94,7 @@ func formatCheck(s api.Status) string {
 		total += n
 	}
 	return fmt.Sprintf("%v - %s | problems=%d;;;0 silenced=%d;;;0 ready=%d;;;0;%d degraded=%d;;;0;%d\n%s",
-		verdictOf(s), pluginText(summary), len(s.Problems), len(s.Silenced), s.Nodes[api.StateReady], total,
+		verdictOf(s), pluginText(summary), len(s.Problems), len(s.Silenced), s.Nodes[nodestate.StateReady], total,
 		len(s.Degraded), total, details)
 }
 

@@ -13,6 +13,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
@@ -59,13 +62,13 @@ seconds.`,
 	return cmd
 }
 
-func swarmFrame(v api.SwarmView) frame { return frame{v, swarmSections(v), swarmSummary(v)} }
+func swarmFrame(v tracker.SwarmView) frame { return frame{v, swarmSections(v), swarmSummary(v)} }
 
-func formatSwarm(v api.SwarmView) string { return joinSections(swarmSections(v)) }
+func formatSwarm(v tracker.SwarmView) string { return joinSections(swarmSections(v)) }
 
 // swarmSections returns a swarm on one screen, or on one line if nothing is wrong.
-func swarmSections(v api.SwarmView) []section {
-	notSeeding := func(c api.SwarmController) bool { return !c.Alive || !c.Seeds }
+func swarmSections(v tracker.SwarmView) []section {
+	notSeeding := func(c replication.SwarmController) bool { return !c.Alive || !c.Seeds }
 	if v.Nodes.Complete == v.Nodes.Total && len(v.Stragglers)+len(v.BannedPeers) == 0 && !slices.ContainsFunc(v.Controllers, notSeeding) {
 		return []section{{text: swarmSummary(v) + "\n"}}
 	}
@@ -85,7 +88,7 @@ func swarmSections(v api.SwarmView) []section {
 }
 
 // swarmSummary returns "debian:3: nodes 309/312 complete, 3 fetching at 1.4 GB/s; controllers sent 1.03 images".
-func swarmSummary(v api.SwarmView) string {
+func swarmSummary(v tracker.SwarmView) string {
 	rate := ""
 	if v.Nodes.Fetching > 0 {
 		rate = " at " + size(v.Rate) + "/s"
@@ -94,10 +97,10 @@ func swarmSummary(v api.SwarmView) string {
 }
 
 // nodeProgress counts nodes by what they do.
-func nodeProgress(v api.SwarmView, rate string) string {
+func nodeProgress(v tracker.SwarmView, rate string) string {
 	n, incomplete := v.Nodes, v.Incomplete
 	if incomplete == nil { // a controller of an earlier release
-		incomplete = map[string]int{tracker.SwarmFetching: n.Fetching, api.StateSilent: n.Silent}
+		incomplete = map[string]int{tracker.SwarmFetching: n.Fetching, nodestate.StateSilent: n.Silent}
 	}
 	text := fmt.Sprintf("%d/%d complete", n.Complete, n.Total)
 	add := func(nodes int, what string) {
@@ -119,7 +122,7 @@ func nodeProgress(v api.SwarmView, rate string) string {
 	return text
 }
 
-func swarmTable(v api.SwarmView) table {
+func swarmTable(v tracker.SwarmView) table {
 	rate := size(v.Rate) + "/s to nodes"
 	if v.ETA > 0 {
 		rate += ", " + span(v.ETA) + " left"
@@ -137,9 +140,9 @@ const maxRows = 10
 
 // rackTable has one row for all complete racks, one for those that have nothing, and one for each of the others, the slowest
 // first.
-func rackTable(racks []api.SwarmRack) table {
+func rackTable(racks []tracker.SwarmRack) table {
 	t := table{head: []string{"RACK", "NODES", "COMPLETE", "PROGRESS"}}
-	var complete, empty, partial []api.SwarmRack
+	var complete, empty, partial []tracker.SwarmRack
 	for _, r := range racks {
 		switch {
 		case r.Complete == r.Nodes:
@@ -150,8 +153,8 @@ func rackTable(racks []api.SwarmRack) table {
 			partial = append(partial, r)
 		}
 	}
-	add := func(name string, racks []api.SwarmRack) {
-		var sum api.SwarmRack
+	add := func(name string, racks []tracker.SwarmRack) {
+		var sum tracker.SwarmRack
 		for _, r := range racks {
 			sum.Nodes += r.Nodes
 			sum.Complete += r.Complete
@@ -161,7 +164,7 @@ func rackTable(racks []api.SwarmRack) table {
 			t.add(name, fmt.Sprint(sum.Nodes), fmt.Sprint(sum.Complete), progressText(sum.Have/float64(sum.Nodes)))
 		}
 	}
-	slices.SortStableFunc(partial, func(a, b api.SwarmRack) int { return cmp.Compare(a.Have, b.Have) })
+	slices.SortStableFunc(partial, func(a, b tracker.SwarmRack) int { return cmp.Compare(a.Have, b.Have) })
 	shown, rest := splitRows(partial)
 	for i := range shown {
 		add(rackNames(shown[i:i+1]), shown[i:i+1])
@@ -173,7 +176,7 @@ func rackTable(racks []api.SwarmRack) table {
 }
 
 // rackNames folds the names of racks. Nodes without a rack are in the rack "-".
-func rackNames(racks []api.SwarmRack) string {
+func rackNames(racks []tracker.SwarmRack) string {
 	var names, unnamed []string
 	for _, r := range racks {
 		if r.Name == "" {
@@ -196,7 +199,7 @@ func progressText(share float64) string {
 	return strings.Repeat("#", full) + strings.Repeat("-", width-full) + fmt.Sprintf(" %3d%%", int(share*100))
 }
 
-func originTable(all []api.SwarmController) table {
+func originTable(all []replication.SwarmController) table {
 	t := table{head: []string{"CONTROLLER", "STATE", "PEERS", "SENT", "IMAGES", "REPLICATED", "RATE", "UNSENT"}}
 	for _, c := range all {
 		state := "seeding"
@@ -211,7 +214,7 @@ func originTable(all []api.SwarmController) table {
 	return t
 }
 
-func slowNodeTable(all []api.Straggler) table {
+func slowNodeTable(all []tracker.Straggler) table {
 	t := table{head: []string{"SLOW NODE", "RACK", "PROGRESS", "RATE", "REASON"}}
 	shown, rest := splitRows(all)
 	for _, s := range shown {
@@ -223,7 +226,7 @@ func slowNodeTable(all []api.Straggler) table {
 	return t
 }
 
-func bannedPeerTable(all []api.BannedPeer) table {
+func bannedPeerTable(all []problem.BannedPeer) table {
 	t := table{head: []string{"BANNED PEER", "ADDRESS", "BANNED BY", "REASON"}}
 	shown, rest := splitRows(all)
 	for _, p := range shown {

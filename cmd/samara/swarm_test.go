@@ -9,26 +9,28 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 func TestFormatSwarm(t *testing.T) {
 	nobody, one, idle := doneSwarm(), doneSwarm(), doneSwarm()
-	nobody.Nodes, nobody.Ratio = api.SwarmNodes{}, 0
-	one.Nodes = api.SwarmNodes{Total: 1, Complete: 1}
+	nobody.Nodes, nobody.Ratio = tracker.SwarmNodes{}, 0
+	one.Nodes = tracker.SwarmNodes{Total: 1, Complete: 1}
 	silent := one
 	silent.Nodes.Paused, idle.Nodes.Paused = 1, 1
 	jobs := doneSwarm()
 	jobs.Nodes.Paused = 3
 	over, both := one, doneSwarm()
 	over.Nodes.Ended, both.Nodes.Paused, both.Nodes.Ended = 1, 1, 300
-	late := api.SwarmView{Nodes: api.SwarmNodes{Total: 2, Silent: 2}}
-	late.Incomplete = map[string]int{api.StateReady: 1, api.StateSilent: 1}
+	late := tracker.SwarmView{Nodes: tracker.SwarmNodes{Total: 2, Silent: 2}}
+	late.Incomplete = map[string]int{nodestate.StateReady: 1, nodestate.StateSilent: 1}
 	if got, want := nodeProgress(late, ""), "0/2 complete, 1 ready (report overdue), 1 silent"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	for what, c := range map[string]struct {
-		v    api.SwarmView
+		v    tracker.SwarmView
 		want string
 	}{
 		"nobody boots it": {nobody, "debian:3: nodes 0/0 complete; controllers sent 0.00 images\n"},
@@ -94,9 +96,9 @@ n7           10.1.0.7  4 nodes    sent corrupt data
 func TestLargeSwarmFitsOnOneScreen(t *testing.T) {
 	v := busySwarm()
 	for i := range 500 {
-		v.Racks = append(v.Racks, api.SwarmRack{Name: fmt.Sprintf("q%03d", i), Nodes: 40, Have: 0.5})
-		v.Stragglers = append(v.Stragglers, api.Straggler{Node: fmt.Sprintf("n%d", i)})
-		v.BannedPeers = append(v.BannedPeers, api.BannedPeer{BannedBy: 1})
+		v.Racks = append(v.Racks, tracker.SwarmRack{Name: fmt.Sprintf("q%03d", i), Nodes: 40, Have: 0.5})
+		v.Stragglers = append(v.Stragglers, tracker.Straggler{Node: fmt.Sprintf("n%d", i)})
+		v.BannedPeers = append(v.BannedPeers, problem.BannedPeer{BannedBy: 1})
 	}
 	if lines := strings.Count(formatSwarm(v), "\n"); lines > 60 {
 		t.Errorf("500 racks, slow nodes and banned peers take %d lines, want at most 60", lines)
@@ -106,7 +108,7 @@ func TestLargeSwarmFitsOnOneScreen(t *testing.T) {
 func TestDisplay(t *testing.T) {
 	lost := fmt.Errorf("%w from head1: gone", fleet.ErrNoAnswer)
 	looks := []struct {
-		v   api.SwarmView
+		v   tracker.SwarmView
 		err error
 	}{{v: busySwarm()}, {v: busySwarm()}, {err: lost}, {err: lost}, {v: doneSwarm()}, {v: doneSwarm()}, {v: doneSwarm()}, {v: doneSwarm()}}
 	const interrupted = "samara: no answer from head1: gone; retrying\n"

@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 func newTop(a *app) *cobra.Command {
@@ -82,7 +83,7 @@ func stateTable(s api.Status) (t table) {
 	for _, state := range statesInOrder(counts) {
 		n := counts[state]
 		bar := strings.Repeat("#", max(1, n*maxBar/total))
-		if state == api.StateReady && len(s.Degraded) > 0 {
+		if state == nodestate.StateReady && len(s.Degraded) > 0 {
 			bar += fmt.Sprintf("  %d degraded", len(s.Degraded))
 		}
 		t.add(state, fmt.Sprint(n), bar)

@@ -20,9 +20,6 @@ var (
 		"who found the values, so that an edit keeps them: power trust, or node hardware --save")
 )
 
-// A ManagedGroup is one field of several nodes or profiles that the same part of Samara wrote.
-type ManagedGroup = ownership.ManagedGroup
-
 // mergeManaged returns an edit with the fields that Samara wrote into its nodes. An import is left as it is, because
 // it has its own rules for what it keeps.
 func (r *Request) mergeManaged(edit fleet.Edit) (ownership.Result, error) {

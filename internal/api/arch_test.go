@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
@@ -52,7 +53,7 @@ func TestNodesGetTheVersionOfTheirArchitecture(t *testing.T) {
 
 func TestRolloutIsForOneArchitecture(t *testing.T) {
 	rig := mixedSite(t)
-	c, q := rig.local(t), RolloutRequest{Image: fleet.ImageRef{Name: "debian", Version: 1}, Select: "@all"}
+	c, q := rig.local(t), rollout.RolloutRequest{Image: fleet.ImageRef{Name: "debian", Version: 1}, Select: "@all"}
 	_, err := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 	if err == nil || !strings.Contains(err.Error(), "g[1-2]; select '@all,&arch=amd64'") {
 		t.Errorf("a rollout to all nodes: got %v, want a refusal that names g1 and g2", err)

@@ -25,7 +25,7 @@ var (
 		route: "POST " + tpm.ChallengePath, allow: anyone, fromRoot: true, limit: fleet.MaxAgentRequest,
 		doc: "A challenge that only the TPM with these keys can answer.",
 	}
-	listAttestations = Endpoint[None, []Trust]{
+	listAttestations = Endpoint[None, []nodestate.Trust]{
 		route: "GET /v1/attestations", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.",
 	}
@@ -60,9 +60,6 @@ func (h AttestationHandler) Routes() []Route {
 	}
 }
 
-// A Trust is what is known of the Secure Boot and the TPM of a node.
-type Trust = nodestate.Trust
-
 // An AcceptRequest accepts what the machines of nodes have last shown.
 type AcceptRequest struct {
 	Select   string `json:"select"`             // nodes, as in package selection
@@ -96,7 +93,7 @@ func (h AttestationHandler) challenge(_ context.Context, r *Request, k tpm.Publi
 	return attestation.NewChallenge(r.State, k)
 }
 
-func (h AttestationHandler) listAttestations(_ context.Context, r *Request, _ None) ([]Trust, error) {
+func (h AttestationHandler) listAttestations(_ context.Context, r *Request, _ None) ([]nodestate.Trust, error) {
 	names, err := r.selectedOrOwn()
 	if err != nil {
 		return nil, err
@@ -104,9 +101,9 @@ func (h AttestationHandler) listAttestations(_ context.Context, r *Request, _ No
 	return h.trustOf(r, names)
 }
 
-func (h AttestationHandler) trustOf(r *Request, names []string) ([]Trust, error) {
+func (h AttestationHandler) trustOf(r *Request, names []string) ([]nodestate.Trust, error) {
 	nodes, err := r.nodesNamed(names)
-	all := make([]Trust, len(nodes))
+	all := make([]nodestate.Trust, len(nodes))
 	for i, n := range nodes {
 		all[i] = nodestate.TrustOf(r.State, n, h.View.Present(n.Name), h.View.WarningsOf(n.Name), r.now())
 		all[i].NeedsFirmware = all[i].Running && attestation.NeedsFirmware(r.State, n, all[i].Boot)
@@ -218,6 +215,6 @@ func rollbackTPMWarnings(state fleet.State, rev fleet.Revision) (warnings []stri
 }
 
 // Attestations returns the trust in the selected nodes, or in all for "".
-func (c *Client) Attestations(ctx context.Context, selection string) ([]Trust, error) {
+func (c *Client) Attestations(ctx context.Context, selection string) ([]nodestate.Trust, error) {
 	return listAttestations.Query(ctx, c, params{selectParam: selection}.query())
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -34,18 +35,17 @@ type Change struct {
 
 	OverlayNodes []string `json:"overlay_nodes,omitempty"` // that have an overlay among the changes
 
-	Series []Series `json:"series,omitempty"` // addresses that were counted up
+	Series []patch.Series `json:"series,omitempty"` // addresses that were counted up
 
 	// Preserved are the fields that Samara wrote, and that nodes keep although the request lacks them.
-	Preserved []ManagedGroup `json:"preserved,omitempty"`
+	Preserved []ownership.ManagedGroup `json:"preserved,omitempty"`
 }
 
 // The parts of a Change.
 type (
-	Difference     = difference.Difference
-	FileDifference = difference.FileDifference
-	Effect         = difference.Effect
-	Field          = difference.Field
+	Difference = difference.Difference
+	Effect     = difference.Effect
+	Field      = difference.Field
 )
 
 // unchanged returns the answer to a request for which nothing has to change.

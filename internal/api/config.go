@@ -89,8 +89,6 @@ type (
 	Patch = patch.Patch
 	// A FieldValue sets one field of every object that a Patch selects.
 	FieldValue = patch.FieldValue
-	// A Series is the addresses that a Patch has counted up.
-	Series = patch.Series
 )
 
 // A SecretRef names a field that is set and not shown.

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
@@ -194,13 +195,16 @@ func TestHistoryComparisonAndRollback(t *testing.T) {
 	if err != nil || len(history) != 1 {
 		t.Fatalf("History: %+v, %v", history, err)
 	}
-	want := HistoryEntry{Revision: 5, At: history[0].At, Who: "admin/admin", Why: "the new rack", Kind: "config.edit", Changed: []ChangedNames{
-		{Kind: "cluster", Action: "set", Names: []string{}, Fields: []string{"authorized_keys"}},
-		{Kind: "network", Action: "add", Names: []string{"lab"}},
-		{Kind: "node", Action: "set", Names: []string{"g1"}, Fields: []string{"rack"}},
-		{Kind: "node", Action: "delete", Names: []string{"g2"}}, {Kind: "node", Action: "add", Names: []string{"g9"}}}}
-	sortChanged := func(all []ChangedNames) {
-		slices.SortFunc(all, func(a, b ChangedNames) int { return strings.Compare(a.Kind+a.Action, b.Kind+b.Action) })
+	want := HistoryEntry{Revision: 5, At: history[0].At, Who: "admin/admin", Why: "the new rack", Kind: "config.edit",
+		Changed: []difference.ChangedNames{
+			{Kind: "cluster", Action: "set", Names: []string{}, Fields: []string{"authorized_keys"}},
+			{Kind: "network", Action: "add", Names: []string{"lab"}},
+			{Kind: "node", Action: "set", Names: []string{"g1"}, Fields: []string{"rack"}},
+			{Kind: "node", Action: "delete", Names: []string{"g2"}}, {Kind: "node", Action: "add", Names: []string{"g9"}}}}
+	sortChanged := func(all []difference.ChangedNames) {
+		slices.SortFunc(all, func(a, b difference.ChangedNames) int {
+			return strings.Compare(a.Kind+a.Action, b.Kind+b.Action)
+		})
 	}
 	sortChanged(want.Changed)
 	sortChanged(history[0].Changed)

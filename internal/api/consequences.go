@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -32,7 +33,7 @@ func (c Change) Consequences() []string {
 	return slices.Concat(lines, DescribeBoots(c.Boots), DescribeStored(c.Stored))
 }
 
-func describeSeries(s Series) string {
+func describeSeries(s patch.Series) string {
 	const maxSkipped = 4
 	line := fmt.Sprintf("%s counts up from %s (%s) to %s (%s)", s.Field, s.First, s.FirstNode, s.Last, s.LastNode)
 	if len(s.Skipped) == 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
@@ -45,7 +46,7 @@ func TestImageThatLacksProgramsIsNamedWhenPromotedCopiedOrRolledOut(t *testing.T
 		fleet.AddImageVersion{Image: "debian", Version: v, Stage: true, Holders: []string{"head"}})
 	next, dry := fleet.ImageRef{Name: "debian", Version: 2}, ChangeOptions{DryRun: true}
 	promoted, promoteErr := PromoteImage.Send(ctx, c, None{}, dry, next.String())
-	rollout, rolloutErr := StartRollout.Send(ctx, c, RolloutRequest{Image: next, Select: "n1"}, dry)
+	rollout, rolloutErr := StartRollout.Send(ctx, c, rollout.RolloutRequest{Image: next, Select: "n1"}, dry)
 	for _, got := range []string{fmt.Sprint(promoted.Warnings, promoteErr), fmt.Sprint(rollout.Warnings, rolloutErr)} {
 		if !strings.Contains(got, "node n1: image debian:2 lacks mdadm (package mdadm)") {
 			t.Errorf("got %s, want a warning about mdadm", got)

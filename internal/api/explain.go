@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	ExplainNode = Endpoint[None, Explanation]{
+	ExplainNode = Endpoint[None, explain.Explanation]{
 		route: "GET /v1/nodes/{node}/explain", allow: viewers, scoped: true, reads: consistentRead,
 		doc: "How a node would boot now, and what prevents it.",
 	}
@@ -38,13 +38,10 @@ func (h ExplainHandler) Routes() []Route {
 	}
 }
 
-// An Explanation describes how a node would boot now.
-type Explanation = explain.Explanation
-
-func (h ExplainHandler) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
+func (h ExplainHandler) explain(ctx context.Context, r *Request, _ None) (explain.Explanation, error) {
 	n, err := r.Node()
 	if err != nil {
-		return Explanation{}, err
+		return explain.Explanation{}, err
 	}
 	return h.View.Explain(ctx, r.State, n.Name, r.may(operators))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 func TestAControllerWithAFullDiskRefusesOrShowsWhatWasCommitted(t *testing.T) {
@@ -18,7 +19,8 @@ func TestAControllerWithAFullDiskRefusesOrShowsWhatWasCommitted(t *testing.T) {
 		}
 	}
 	rollOut := func(c *Client) string {
-		return view(StartRollout.Send(t.Context(), c, RolloutRequest{Select: "n1", Revision: "latest"}, ChangeOptions{}))
+		return view(StartRollout.Send(t.Context(), c, rollout.RolloutRequest{Select: "n1", Revision: "latest"},
+			ChangeOptions{}))
 	}
 	pause := func(name string) func(*Client) string {
 		return func(c *Client) string {

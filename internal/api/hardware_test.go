@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
@@ -37,12 +38,12 @@ func TestAnUpdateStartsOnlyAsItWasShown(t *testing.T) {
 	rig.latest["n1"] = fleet.Boot{
 		ID: "b1", Node: "n1", LastSeen: now, Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseReady, At: now}},
 	}
-	c, q := rig.local(t), RolloutRequest{BIOS: true, Select: "n1"}
+	c, q := rig.local(t), rollout.RolloutRequest{BIOS: true, Select: "n1"}
 	allow := Patch{Kind: fleet.ObjectCluster, Set: []patch.FieldValue{{Field: "bios_write", Value: "true"}}}
 	if _, err := PatchConfig.Send(t.Context(), c, allow, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	shown := func(smt string) RolloutRequest {
+	shown := func(smt string) rollout.RolloutRequest {
 		rig.readBMC(t, "n1", smt)
 		plan, err := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 		if err != nil {
@@ -53,7 +54,7 @@ func TestAnUpdateStartsOnlyAsItWasShown(t *testing.T) {
 	stale, fresh := shown("On"), shown("Auto")
 	for _, try := range []struct {
 		name    string
-		request RolloutRequest
+		request rollout.RolloutRequest
 		want    error
 	}{
 		{"without shown", q, fleet.ErrInvalid},

@@ -25,22 +25,16 @@ var (
 
 // A HistoryEntry is one change, who made it, and why.
 type HistoryEntry struct {
-	Revision fleet.Revision `json:"revision"` // that it made
-	At       time.Time      `json:"at"`
-	Who      string         `json:"who"`
-	Why      string         `json:"why,omitempty"`
-	Kind     string         `json:"kind"` // of the command, as the log has it
-	Changed  []ChangedNames `json:"changed"`
-	Renamed  []NewName      `json:"renamed,omitempty"` // which Changed has as deleted and added
+	Revision fleet.Revision            `json:"revision"` // that it made
+	At       time.Time                 `json:"at"`
+	Who      string                    `json:"who"`
+	Why      string                    `json:"why,omitempty"`
+	Kind     string                    `json:"kind"` // of the command, as the log has it
+	Changed  []difference.ChangedNames `json:"changed"`
+	Renamed  []difference.NewName      `json:"renamed,omitempty"` // which Changed has as deleted and added
 
 	Operation *fleet.Operation `json:"operation,omitempty"` // on what is not part of the configuration
 }
-
-// The summaries of a change. How its objects differ, a Comparison tells.
-type (
-	ChangedNames = difference.ChangedNames
-	NewName      = difference.NewName
-)
 
 // Bounds on an answer with history.
 const (

@@ -40,7 +40,7 @@ var (
 		route: "DELETE /v1/images/{image}", allow: operators, changes: true, query: []Parameter{forceParam},
 		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.",
 	}
-	GetSwarm = Endpoint[None, SwarmView]{
+	GetSwarm = Endpoint[None, tracker.SwarmView]{
 		route: "GET /v1/images/{image}/swarm", allow: viewers, reads: consistentRead,
 		doc: "The swarm of an image version.",
 	}
@@ -52,7 +52,7 @@ type ImageHandler struct {
 	View    *monitor.View
 	Swarms  Swarms
 	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
-	OpenRoot func(fleet.Digest) (BlobReader, error)
+	OpenRoot func(fleet.Digest) (replication.BlobReader, error)
 }
 
 // Routes implements Handler.
@@ -122,26 +122,12 @@ func (h ImageHandler) deleteImage(ctx context.Context, r *Request, _ None) (Chan
 	return done, err
 }
 
-// The messages about swarms.
-type (
-	SwarmView       = tracker.SwarmView
-	SwarmNodes      = tracker.SwarmNodes
-	SwarmRack       = tracker.SwarmRack
-	Straggler       = tracker.Straggler
-	BannedPeer      = problem.BannedPeer
-	SwarmController = replication.SwarmController
-	Seeding         = replication.Seeding
-	SeededRoot      = replication.SeededRoot
-	PullRequest     = replication.PullRequest
-	ImageBlob       = replication.ImageBlob
-)
-
 // Swarms tell how images spread. It is a *tracker.Swarms.
 type Swarms interface {
 	// Swarm returns how an image version spreads. The error is fleet.ErrNotFound if there is no such version.
-	Swarm(fleet.ImageRef) (SwarmView, error)
+	Swarm(fleet.ImageRef) (tracker.SwarmView, error)
 	// BannedPeers returns the peers that nodes banned, of all images, by node and address.
-	BannedPeers() []BannedPeer
+	BannedPeers() []problem.BannedPeer
 }
 
 // An ImageView is an image, and the nodes that run it or boot it next.
@@ -283,28 +269,28 @@ func (h ImageHandler) image(_ context.Context, r *Request, _ None) (ImageView, e
 	return h.viewImages(r.State, img)[0], nil
 }
 
-func (h ImageHandler) swarm(_ context.Context, r *Request, _ None) (SwarmView, error) {
+func (h ImageHandler) swarm(_ context.Context, r *Request, _ None) (tracker.SwarmView, error) {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
 	if err != nil {
-		return SwarmView{}, err
+		return tracker.SwarmView{}, err
 	}
 	_, v, err := r.State.ImageVersion(ref)
 	if err != nil {
-		return SwarmView{}, err
+		return tracker.SwarmView{}, err
 	}
 	view, err := h.Swarms.Swarm(fleet.ImageRef{Name: ref.Name, Version: v.Number})
 	if err != nil {
-		return SwarmView{}, err
+		return tracker.SwarmView{}, err
 	}
 	return filledSwarm(view), nil
 }
 
 // filledSwarm replaces nil by empty lists, for JSON.
-func filledSwarm(v SwarmView) SwarmView {
-	v.Controllers = append([]SwarmController{}, v.Controllers...)
-	v.Racks = append([]SwarmRack{}, v.Racks...)
-	v.Stragglers = append([]Straggler{}, v.Stragglers...)
-	v.BannedPeers = append([]BannedPeer{}, v.BannedPeers...)
+func filledSwarm(v tracker.SwarmView) tracker.SwarmView {
+	v.Controllers = append([]replication.SwarmController{}, v.Controllers...)
+	v.Racks = append([]tracker.SwarmRack{}, v.Racks...)
+	v.Stragglers = append([]tracker.Straggler{}, v.Stragglers...)
+	v.BannedPeers = append([]problem.BannedPeer{}, v.BannedPeers...)
 	return v
 }
 

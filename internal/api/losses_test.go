@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
@@ -32,9 +33,10 @@ func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
 		}
 	}
 	dry := ChangeOptions{DryRun: true}
-	v, err := StartRollout.Send(ctx, c, RolloutRequest{Select: "n1"}, dry)
+	v, err := StartRollout.Send(ctx, c, rollout.RolloutRequest{Select: "n1"}, dry)
 	check("a reboot of the held node", v.Warnings, err, false)
-	v, err = StartRollout.Send(ctx, c, RolloutRequest{Select: "n1", Revision: "latest", Method: fleet.MethodReboot}, dry)
+	v, err = StartRollout.Send(ctx, c, rollout.RolloutRequest{Select: "n1", Revision: "latest",
+		Method: fleet.MethodReboot}, dry)
 	check("a rollout of the layout", v.Warnings, err, true)
 	propose(t, rig.memory, fleet.HoldNodes{Names: []string{"n1"}})
 	losses, err := c.BootLosses(ctx, "n1")

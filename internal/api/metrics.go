@@ -26,6 +26,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 var getMetrics = Endpoint[None, metricsText]{
@@ -207,11 +208,9 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	out.gauge("samara_raft_leader", "Whether this controller leads.", boolValue(st.ID != "" && st.Leader == st.ID))
 	out.gauge("samara_raft_quorum", "Whether changes can be committed.", boolValue(st.Quorum))
 	out.gauge("samara_raft_revision", "Revision of the state that this controller has applied.", float64(state.Revision()))
-	counts := map[string]int{
-		StateUnseen: 0, StateFailing: 0, StateQuarantined: 0, StateStuck: 0, StateSilent: 0, StateExternal: 0,
-	}
-	for _, p := range fleet.Phases() {
-		counts[string(p)] = 0
+	counts := map[string]int{}
+	for _, name := range nodestate.States() {
+		counts[name] = 0
 	}
 	maps.Copy(counts, st.Nodes)
 	for name, n := range counts {
@@ -355,7 +354,7 @@ func newestVersions(state fleet.State) []fleet.ImageRef {
 	return refs
 }
 
-func collectSwarm(out metricWriter, image string, v SwarmView) {
+func collectSwarm(out metricWriter, image string, v tracker.SwarmView) {
 	out.gauge("samara_swarm_size_bytes", "Size of an image.", float64(v.Size), "image", image)
 	for state, n := range map[string]int{"complete": v.Nodes.Complete, "fetching": v.Nodes.Fetching, "silent": v.Nodes.Silent} {
 		out.gauge("samara_swarm_nodes", "Nodes that boot an image, by what they hold of it.", float64(n), "image", image, "state", state)

@@ -22,15 +22,21 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // busy is a rig about which there is something to measure in every family.
 func busy(t *testing.T, edit ...func(*parts)) *rig {
 	rig := newRig(t, edit...)
-	rig.swarm = SwarmView{Size: 1000, Pieces: 4, Nodes: SwarmNodes{Total: 3, Complete: 1, Fetching: 2}, Sent: 1030, Ratio: 1.03, Rate: 7,
-		Controllers: []SwarmController{{ID: "head", Alive: true, Seeds: true, Sent: 1030, Copied: 2000, Ratio: 1.03, Peers: 2}},
-		Racks:       []SwarmRack{{Name: "r\"1\\\n", Nodes: 3, Complete: 1, Have: 0.5}}, Stragglers: []Straggler{{Node: "n1"}}}
-	rig.banned = []BannedPeer{bannedPeer("n1"), bannedPeer("")}
+	rig.swarm = tracker.SwarmView{Size: 1000, Pieces: 4, Nodes: tracker.SwarmNodes{Total: 3, Complete: 1, Fetching: 2},
+		Sent: 1030, Ratio: 1.03, Rate: 7,
+		Controllers: []replication.SwarmController{{ID: "head", Alive: true, Seeds: true, Sent: 1030, Copied: 2000,
+			Ratio: 1.03, Peers: 2}},
+		Racks: []tracker.SwarmRack{{Name: "r\"1\\\n", Nodes: 3, Complete: 1,
+			Have: 0.5}}, Stragglers: []tracker.Straggler{{Node: "n1"}}}
+	rig.banned = []problem.BannedPeer{bannedPeer("n1"), bannedPeer("")}
 	return rig
 }
 
@@ -168,7 +174,7 @@ func TestSeriesAreBounded(t *testing.T) {
 			Version: fleet.ImageVersion{Root: blob(1), Torrent: blob(2), Kernel: blob(3), Initramfs: blob(4), Arch: "amd64"}})
 	}
 	for i := range 2 * maxRackSeries {
-		rig.swarm.Racks = append(rig.swarm.Racks, SwarmRack{Name: fmt.Sprintf("r%d", i), Nodes: 1})
+		rig.swarm.Racks = append(rig.swarm.Racks, tracker.SwarmRack{Name: fmt.Sprintf("r%d", i), Nodes: 1})
 		p := bannedPeer("")
 		p.Address = netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)})
 		rig.banned = append(rig.banned, p)

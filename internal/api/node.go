@@ -78,17 +78,6 @@ var (
 // A NodeView is a node without secrets, and its state.
 type NodeView = nodestate.NodeView
 
-// States of a node, beside the last fleet.Phase that its boot reached.
-const (
-	StateUnseen      = nodestate.StateUnseen
-	StateFailing     = nodestate.StateFailing
-	StateStuck       = nodestate.StateStuck
-	StateSilent      = nodestate.StateSilent
-	StateReady       = nodestate.StateReady
-	StateQuarantined = nodestate.StateQuarantined
-	StateExternal    = nodestate.StateExternal
-)
-
 // maxPage bounds the limit of a list.
 const maxPage = 10_000
 
@@ -181,7 +170,8 @@ const shownConsoleLines = 25
 
 // addConsole adds the last lines of the console to the view of a node that does not boot or run.
 func (h NodeHandler) addConsole(ctx context.Context, v *NodeView) {
-	if h.ConsoleLines != nil && slices.Contains([]string{StateFailing, StateStuck, StateSilent}, v.State) {
+	troubled := []string{nodestate.StateFailing, nodestate.StateStuck, nodestate.StateSilent}
+	if h.ConsoleLines != nil && slices.Contains(troubled, v.State) {
 		v.Console = h.ConsoleLines(ctx, v.Name, shownConsoleLines)
 	}
 }

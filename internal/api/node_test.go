@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // answer is what came of a request in plain HTTP.
@@ -205,7 +206,8 @@ func TestNodesOfAnotherServerAreNoProblem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := map[string]int{StateSilent: 1, StateReady: 1, StateExternal: 3}; !maps.Equal(status.Nodes, want) || !slices.Equal(status.Silent, []string{"n1"}) {
+	if want := map[string]int{nodestate.StateSilent: 1, nodestate.StateReady: 1,
+		nodestate.StateExternal: 3}; !maps.Equal(status.Nodes, want) || !slices.Equal(status.Silent, []string{"n1"}) {
 		t.Errorf("nodes %v, silent %v; want %v and n1", status.Nodes, status.Silent, want)
 	}
 	if len(status.Problems) != 1 || status.Problems[0].What != reason {

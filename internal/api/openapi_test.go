@@ -17,6 +17,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // served is the document as a client reads it.
@@ -268,16 +271,17 @@ func describedRig(t *testing.T) *rig {
 	rig.latest["n1"] = fleet.Boot{ID: "b1", Node: "n1", MAC: fleet.MAC{2, 0, 0, 0, 0, 1}, LastSeen: now, Failure: "no peer",
 		Health: fleet.HealthReport{Hardware: fleet.Hardware{CPUs: 2}},
 		Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseDHCP, At: now, Detail: "UEFI"}}}
-	rig.banned = []BannedPeer{bannedPeer("n1")}
+	rig.banned = []problem.BannedPeer{bannedPeer("n1")}
 	rig.unknown = []fleet.UnknownMachine{{MAC: fleet.MAC{2, 9}, First: now, Last: now, Requests: 1, From: "eth0", UUID: "u"}}
-	rig.memory.swarm = SwarmView{Size: 1000, Pieces: 1, Controllers: []SwarmController{{ID: "head"}}, Racks: []SwarmRack{{Nodes: 1}},
-		Stragglers: []Straggler{{Node: "n1", Reason: "it is slow"}}, BannedPeers: rig.banned}
+	rig.memory.swarm = tracker.SwarmView{Size: 1000, Pieces: 1, Controllers: []replication.SwarmController{{ID: "head"}},
+		Racks:      []tracker.SwarmRack{{Nodes: 1}},
+		Stragglers: []tracker.Straggler{{Node: "n1", Reason: "it is slow"}}, BannedPeers: rig.banned}
 	rig.imports = func(_ context.Context, _ ImportRequest, progress func(Progress)) (fleet.ImageVersion, error) {
 		progress(Progress{Step: "read", Done: 1, Total: 2})
 		progress(Progress{Warning: "a host key"})
 		return fleet.ImageVersion{Number: 2, Imported: now}, nil
 	}
-	rig.pulls = func(_ context.Context, _ PullRequest, progress func(Progress)) error {
+	rig.pulls = func(_ context.Context, _ replication.PullRequest, progress func(Progress)) error {
 		progress(Progress{Step: "copy"})
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 var getOverview = RawEndpoint[OverviewLine]{
@@ -87,10 +88,10 @@ type OverviewProblem struct {
 
 // A Download is the part of a SwarmView that does not grow with the cluster.
 type Download struct {
-	Image fleet.ImageRef `json:"image"`
-	Nodes SwarmNodes     `json:"nodes"`
-	Rate  int64          `json:"rate"` // bytes per second that all nodes receive
-	ETA   time.Duration  `json:"eta_ns,omitempty"`
+	Image fleet.ImageRef     `json:"image"`
+	Nodes tracker.SwarmNodes `json:"nodes"`
+	Rate  int64              `json:"rate"` // bytes per second that all nodes receive
+	ETA   time.Duration      `json:"eta_ns,omitempty"`
 
 	ControllerRate int64 `json:"controller_rate"` // bytes per second that all controllers send
 }

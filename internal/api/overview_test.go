@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // A follower makes the lines of an overview without waiting for them.
@@ -91,7 +93,7 @@ func TestOverviewOfAProblemDoesNotGrowWithItsNodes(t *testing.T) {
 
 func TestOverviewHasDownloadsOfBootsAndPrefetches(t *testing.T) {
 	f, image := &follower{rig: newRig(t)}, fleet.ImageRef{Name: "debian", Version: 1}
-	f.swarm = SwarmView{Rate: 7, Controllers: []SwarmController{{Rate: 1}, {Rate: 2}}}
+	f.swarm = tracker.SwarmView{Rate: 7, Controllers: []replication.SwarmController{{Rate: 1}, {Rate: 2}}}
 	part, whole := fleet.SwarmReport{Blob: blob(1).Digest}, fleet.SwarmReport{Blob: blob(1).Digest, Complete: true}
 	for _, b := range []fleet.Boot{
 		{Image: image, Swarm: part},

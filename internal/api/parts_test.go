@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 // parts are what a server and its handlers are made from. A test replaces those that it is about.
@@ -33,7 +34,7 @@ type parts struct {
 	Controllers   func() []ControllerView
 	Authority     func(fleet.Cluster) (*identity.Authority, error)
 	NewKeys       func(fleet.Cluster) (fleet.RotateKeys, error)
-	OpenRoot      func(fleet.Digest) (BlobReader, error)
+	OpenRoot      func(fleet.Digest) (replication.BlobReader, error)
 	PieceSums     func(fleet.Digest, piecesum.Algorithm) []byte
 	RootSums      func(fleet.Digest) []byte
 	CheckFormat   func(context.Context, fleet.Entry) error

@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 var (
@@ -43,7 +44,7 @@ var (
 		route: "GET /v1/peer/remembered", allow: controllers, query: []Parameter{AfterParam, HearsParam},
 		doc: "All that a controller knows of boots; one page.",
 	}
-	PeerPull = ProgressEndpoint[PullRequest, None]{
+	PeerPull = ProgressEndpoint[replication.PullRequest, None]{
 		route: "POST /v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
 		doc: "Fetch blobs from another controller. The answer is lines of JSON.",
 	}
@@ -55,22 +56,22 @@ var (
 
 // A Heartbeat is a controller's answer to a heartbeat.
 type Heartbeat struct {
-	ID           string          `json:"id"`
-	Cluster      string          `json:"cluster"` // the cluster's id
-	Version      string          `json:"version"` // of its program
-	Format       int             `json:"format"`  // of the log that its program understands
-	Raft         json.RawMessage `json:"raft"`    // raftstore.Status
-	Revision     fleet.Revision  `json:"revision"`
-	Leader       string          `json:"leader"` // the leader's id as far as it knows; "" is none
-	Disk         DiskUsage       `json:"disk"`
-	Blobs        int             `json:"blobs"`         // of those in the state, that it holds
-	BlobsMissing int             `json:"blobs_missing"` // of those in the state, that it lacks
-	BlobsCorrupt int             `json:"blobs_corrupt"` // found by its last scrub
-	Time         time.Time       `json:"time"`          // by its clock
-	Seeds        []SeededRoot    `json:"seeds,omitempty"`
-	Addresses    fleet.Addresses `json:"addresses,omitempty"` // where nodes reach it, beside its address in the state
-	CA           string          `json:"ca"`                  // identity.IssuerID of its certificate
-	Dashboard    string          `json:"dashboard,omitempty"` // URL of its dashboard, if it serves one
+	ID           string                   `json:"id"`
+	Cluster      string                   `json:"cluster"` // the cluster's id
+	Version      string                   `json:"version"` // of its program
+	Format       int                      `json:"format"`  // of the log that its program understands
+	Raft         json.RawMessage          `json:"raft"`    // raftstore.Status
+	Revision     fleet.Revision           `json:"revision"`
+	Leader       string                   `json:"leader"` // the leader's id as far as it knows; "" is none
+	Disk         DiskUsage                `json:"disk"`
+	Blobs        int                      `json:"blobs"`         // of those in the state, that it holds
+	BlobsMissing int                      `json:"blobs_missing"` // of those in the state, that it lacks
+	BlobsCorrupt int                      `json:"blobs_corrupt"` // found by its last scrub
+	Time         time.Time                `json:"time"`          // by its clock
+	Seeds        []replication.SeededRoot `json:"seeds,omitempty"`
+	Addresses    fleet.Addresses          `json:"addresses,omitempty"` // where nodes reach it, beside its address in the state
+	CA           string                   `json:"ca"`                  // identity.IssuerID of its certificate
+	Dashboard    string                   `json:"dashboard,omitempty"` // URL of its dashboard, if it serves one
 
 	MaxRequest int64 `json:"max_request,omitempty"` // bytes that its swarm port serves at once; 0: see Format
 
@@ -203,7 +204,9 @@ func (c *PeerClient) Remembered(ctx context.Context, address, after, self string
 
 // Pull has another controller fetch blobs, and calls progress for each line of the answer. When ctx ends, that controller
 // cancels the pull.
-func (c *PeerClient) Pull(ctx context.Context, address string, r PullRequest, progress func(Progress)) error {
+func (c *PeerClient) Pull(
+	ctx context.Context, address string, r replication.PullRequest, progress func(Progress),
+) error {
 	request := newRequest(PeerPull, r, nil)
 	request.To, request.Idempotent = address, true
 	resp, err := c.streams.Do(ctx, request)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 func TestPeers(t *testing.T) {
@@ -110,8 +111,9 @@ func TestAPeerIsUncertainOnlyOfWhatWasHeard(t *testing.T) {
 
 func TestPull(t *testing.T) {
 	rig := newRig(t)
-	want := PullRequest{From: "head2", Blobs: []ImageBlob{{Blob: blob(3), Image: fleet.ImageRef{Name: "debian"}}, {Blob: blob(1), Torrent: blob(2)}}}
-	rig.pulls = func(_ context.Context, r PullRequest, progress func(Progress)) error {
+	want := replication.PullRequest{From: "head2", Blobs: []replication.ImageBlob{{Blob: blob(3),
+		Image: fleet.ImageRef{Name: "debian"}}, {Blob: blob(1), Torrent: blob(2)}}}
+	rig.pulls = func(_ context.Context, r replication.PullRequest, progress func(Progress)) error {
 		if !reflect.DeepEqual(r, want) {
 			return fmt.Errorf("%w request %+v", fleet.ErrInvalid, r)
 		}
@@ -123,12 +125,13 @@ func TestPull(t *testing.T) {
 	if err := c.Pull(t.Context(), rig.address, want, func(p Progress) { last = p }); err != nil || last.Note != "by swarm" {
 		t.Errorf("Pull: %v, %+v", err, last)
 	}
-	if err := c.Pull(t.Context(), rig.address, PullRequest{From: "head3"}, func(Progress) {}); !errors.Is(err, fleet.ErrInvalid) {
+	if err := c.Pull(t.Context(), rig.address, replication.PullRequest{From: "head3"}, func(Progress) {}); !errors.Is(err,
+		fleet.ErrInvalid) {
 		t.Errorf("Pull that fails: %v, want its reason", err)
 	}
 	ended := make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
-	rig.pulls = func(ctx context.Context, _ PullRequest, _ func(Progress)) error {
+	rig.pulls = func(ctx context.Context, _ replication.PullRequest, _ func(Progress)) error {
 		cancel()
 		<-ctx.Done()
 		ended <- ctx.Err()
@@ -145,7 +148,7 @@ func TestPull(t *testing.T) {
 func TestPullsAreBounded(t *testing.T) {
 	rig := newRig(t)
 	started, release := make(chan struct{}), make(chan struct{})
-	rig.pulls = func(context.Context, PullRequest, func(Progress)) error {
+	rig.pulls = func(context.Context, replication.PullRequest, func(Progress)) error {
 		started <- struct{}{}
 		<-release
 		return nil
@@ -153,10 +156,11 @@ func TestPullsAreBounded(t *testing.T) {
 	c := rig.peer(t)
 	ended := make(chan error, maxLongRequests)
 	for range maxLongRequests {
-		go func() { ended <- c.Pull(t.Context(), rig.address, PullRequest{}, func(Progress) {}) }()
+		go func() { ended <- c.Pull(t.Context(), rig.address, replication.PullRequest{}, func(Progress) {}) }()
 		<-started
 	}
-	if err := c.Pull(t.Context(), rig.address, PullRequest{}, func(Progress) {}); !errors.Is(err, fleet.ErrUnavailable) {
+	if err := c.Pull(t.Context(), rig.address, replication.PullRequest{}, func(Progress) {}); !errors.Is(err,
+		fleet.ErrUnavailable) {
 		t.Errorf("one pull too many: %v, want fleet.ErrUnavailable", err)
 	}
 	if _, err := c.Heartbeat(t.Context(), rig.address); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 func TestAPendingRebootIsTheSameWhereverItIsShown(t *testing.T) {
@@ -53,7 +54,7 @@ func TestAPendingRebootIsTheSameWhereverItIsShown(t *testing.T) {
 		}
 		s, _ := c.Status(t.Context())
 		found["the status"], found["its reasons"] = s.RebootPending.Nodes, s.RebootPending.Reasons["kernel_args"]
-		q := RolloutRequest{Revision: "latest", Select: "g[1-3]"}
+		q := rollout.RolloutRequest{Revision: "latest", Select: "g[1-3]"}
 		plan, failed := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 		if err != nil || failed != nil {
 			t.Fatal(err, failed)

@@ -29,9 +29,6 @@ func (q *PowerRequest) validate(r *Request) error { return r.permitNodes(q.Nodes
 // PowerReboot asks running nodes to reboot, and the BMCs of the others to switch them off and on.
 const PowerReboot = powerplan.Reboot
 
-// StateRebooting is the state of a node that has said that it reboots.
-const StateRebooting = powerplan.StateRebooting
-
 // PowerNodes is the endpoint for power.
 var PowerNodes = ProgressEndpoint[PowerRequest, []power.Result]{
 	route: "POST /v1/power", allow: technicians, scoped: true, limit: maxNodeList,

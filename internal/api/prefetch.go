@@ -8,7 +8,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-var PrefetchImage = Endpoint[PrefetchRequest, []PrefetchGroup]{
+var PrefetchImage = Endpoint[PrefetchRequest, []rollout.PrefetchGroup]{
 	route: "POST /v1/nodes/prefetch", allow: operators, changes: true,
 	doc: "Ask running nodes to download an image beside their own, or cancel that. A dry run returns their progress.",
 }
@@ -21,10 +21,9 @@ type PrefetchRequest struct {
 	Cancel bool   `json:"cancel,omitempty"`
 }
 
-// A PrefetchGroup is nodes that are equally far with a prefetch.
-type PrefetchGroup = rollout.PrefetchGroup
-
-func (h RolloutHandler) prefetchImage(ctx context.Context, r *Request, q PrefetchRequest) ([]PrefetchGroup, error) {
+func (h RolloutHandler) prefetchImage(
+	ctx context.Context, r *Request, q PrefetchRequest,
+) ([]rollout.PrefetchGroup, error) {
 	r.readNewest(ctx)
 	nodes, err := r.prefetchNodes(q)
 	if err != nil {

@@ -27,7 +27,7 @@ var agentBlob = RawEndpoint[Stream]{
 
 // A RangeHandler sends ranges of images to nodes that get nothing from the swarm.
 type RangeHandler struct {
-	OpenRoot func(fleet.Digest) (BlobReader, error) // see ImageHandler
+	OpenRoot func(fleet.Digest) (replication.BlobReader, error) // see ImageHandler
 	Logger   *slog.Logger
 
 	ranges ranges
@@ -35,9 +35,6 @@ type RangeHandler struct {
 
 // Routes implements Handler.
 func (h *RangeHandler) Routes() []Route { return []Route{agentBlob.Bind(h.sendRange)} }
-
-// A BlobReader is an open blob.
-type BlobReader = replication.BlobReader
 
 // Bounds on ranges of roots. A node that needs one is the exception: a swarm that works sends each byte once, and a
 // controller that sent every node its image would be what the swarm is there to spare.

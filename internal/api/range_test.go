@@ -15,6 +15,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 // A rootStore is Roots of one blob in memory.
@@ -32,7 +33,7 @@ type openRoot struct {
 	*bytes.Reader
 }
 
-func (s *rootStore) OpenRoot(d fleet.Digest) (BlobReader, error) {
+func (s *rootStore) OpenRoot(d fleet.Digest) (replication.BlobReader, error) {
 	if d != s.digest {
 		return nil, fmt.Errorf("root: %w", fleet.ErrNotFound)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
@@ -223,7 +224,7 @@ func TestNodeOfAnUnfinishedRolloutIsNotRenamed(t *testing.T) {
 		_, err := PatchConfig.Send(t.Context(), r.local(t), p, ChangeOptions{})
 		return err
 	}
-	q := RolloutRequest{Select: "n1", Image: fleet.ImageRef{Name: "debian"}}
+	q := rollout.RolloutRequest{Select: "n1", Image: fleet.ImageRef{Name: "debian"}}
 	if _, err := StartRollout.Send(t.Context(), r.local(t), q, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -28,6 +28,8 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -44,10 +46,10 @@ type memory struct {
 	read    func() fleet.State // what Read returns but to fleet.Stale, if set
 	readAs  *fleet.State       // what Read returns but to fleet.Stale, if set
 	imports func(context.Context, ImportRequest, func(Progress)) (fleet.ImageVersion, error)
-	pulls   func(context.Context, PullRequest, func(Progress)) error
+	pulls   func(context.Context, replication.PullRequest, func(Progress)) error
 	backup  func(io.Writer) error
-	swarm   SwarmView // but its Image
-	banned  []BannedPeer
+	swarm   tracker.SwarmView // but its Image
+	banned  []problem.BannedPeer
 	unknown []fleet.UnknownMachine
 	warns   map[string][]fleet.Warning
 	disks   map[string]fleet.DiskInventory
@@ -86,13 +88,13 @@ func (m *memory) last(t testing.TB) fleet.Entry {
 	return entries[len(entries)-1]
 }
 
-func (m *memory) Swarm(ref fleet.ImageRef) (SwarmView, error) {
+func (m *memory) Swarm(ref fleet.ImageRef) (tracker.SwarmView, error) {
 	v := m.swarm
 	v.Image = ref
 	return v, nil
 }
 
-func (m *memory) BannedPeers() []BannedPeer { return m.banned }
+func (m *memory) BannedPeers() []problem.BannedPeer { return m.banned }
 
 func (m *memory) UnknownMachines() []fleet.UnknownMachine { return m.unknown }
 
@@ -244,7 +246,7 @@ func (m *memory) routes(readings *inventory.Store) RouteList {
 			return Readings{Batch: batch}, nil
 		}),
 		PeerRemembered.Bind(func(context.Context, *Request, None) (Remembered, error) { return Remembered{}, nil }),
-		PeerPull.Bind(func(ctx context.Context, r PullRequest, progress func(Progress)) (None, error) {
+		PeerPull.Bind(func(ctx context.Context, r replication.PullRequest, progress func(Progress)) (None, error) {
 			return None{}, m.pulls(ctx, r, progress)
 		}),
 		PeerBlob.Bind(func(_ context.Context, r *Request, w *StreamWriter) error {

@@ -21,7 +21,7 @@ var (
 		route: "GET /v1/rollouts", allow: viewers, scoped: true, reads: consistentRead,
 		doc: "All rollouts, the latest first.",
 	}
-	StartRollout = Endpoint[RolloutRequest, RolloutView]{
+	StartRollout = Endpoint[rollout.RolloutRequest, RolloutView]{
 		route: "POST /v1/rollouts", allow: operators, changes: true,
 		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves.",
 	}
@@ -33,7 +33,7 @@ var (
 		route: "POST /v1/rollouts/{rollout}/promote", allow: operators, changes: true,
 		doc: "Make the image of a rollout that is done the current version, and remove the pins of its nodes.",
 	}
-	ReportRollout = Endpoint[None, RolloutReport]{
+	ReportRollout = Endpoint[None, rollout.RolloutReport]{
 		route: "GET /v1/rollouts/{rollout}/report", allow: viewers, scoped: true, reads: consistentRead,
 		doc: "A rollout or an operation, and the boots of its nodes.",
 	}
@@ -79,13 +79,8 @@ type RolloutChange struct {
 	Force bool `json:"force,omitempty"` // abort although the firmware of nodes is being updated
 }
 
-// The messages of package rollout.
-type (
-	RolloutRequest = rollout.RolloutRequest
-	RolloutView    = rollout.RolloutView
-	RolloutReport  = rollout.RolloutReport
-	RolloutBoot    = rollout.RolloutBoot
-)
+// A RolloutView is a message of package rollout.
+type RolloutView = rollout.RolloutView
 
 // described returns a view for an answer. Only a report has the stage of each node, and the evidence of a repair.
 func described(v RolloutView) RolloutView {
@@ -102,7 +97,7 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 	return r, nil
 }
 
-func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
+func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q rollout.RolloutRequest) (RolloutView, error) {
 	if err := h.Changer.checkCanFollow(r); err != nil {
 		return RolloutView{}, err
 	}
@@ -158,7 +153,9 @@ func (h RolloutHandler) difference(old, next fleet.Blob) int64 {
 }
 
 // planRollout returns the plan for a request, and warnings about the nodes that it leaves out.
-func (h RolloutHandler) planRollout(r *Request, c rollout.Cluster, q RolloutRequest) (fleet.Rollout, []string, error) {
+func (h RolloutHandler) planRollout(
+	r *Request, c rollout.Cluster, q rollout.RolloutRequest,
+) (fleet.Rollout, []string, error) {
 	selectNodes := func(text string) ([]string, error) { return r.selectNodes(text) }
 	if q.IsUpdate() {
 		return c.PlanUpdate(q, selectNodes)
@@ -258,14 +255,14 @@ func (h RolloutHandler) promoteRollout(ctx context.Context, r *Request, _ None) 
 	return done, err
 }
 
-func (h RolloutHandler) reportRollout(ctx context.Context, r *Request, _ None) (RolloutReport, error) {
+func (h RolloutHandler) reportRollout(ctx context.Context, r *Request, _ None) (rollout.RolloutReport, error) {
 	one, err := rolloutNamed(r.State, r.PathValue("rollout"))
 	if err != nil {
-		return RolloutReport{}, err
+		return rollout.RolloutReport{}, err
 	}
 	report := h.View.Operations(r.State).Report(one, h.View.Boots)
 	if len(r.ownViews([]RolloutView{report.RolloutView})) == 0 {
-		return RolloutReport{}, r.errNoneOwn(one.Name)
+		return rollout.RolloutReport{}, r.errNoneOwn(one.Name)
 	}
 	report.RolloutView = described(report.RolloutView)
 	report.Progress, report.LeftOut, report.Steps = one.Progress, one.LeftOut, h.stepsOf(ctx, one)

@@ -53,7 +53,7 @@ func TestTheMethodOfARevisionFollowsFromWhatChanges(t *testing.T) {
 		propose(t, rig.memory, fleet.Put(n))
 		latest := map[string]fleet.Boot{"g4": {Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: now}}
 		cluster := rollout.Cluster{State: rig.State(), Now: now, Latest: latest}
-		got, err := cluster.Plan(RolloutRequest{Revision: "latest", Select: "g4"}, hostlist.Expand)
+		got, err := cluster.Plan(rollout.RolloutRequest{Revision: "latest", Select: "g4"}, hostlist.Expand)
 		if err != nil || got.Method != c.want || fmt.Sprint(got.Waves) != "[[g4]]" {
 			t.Errorf("%s: got %s for %v, %v; want %s for g4", name, got.Method, got.Waves, err, c.want)
 		}
@@ -73,7 +73,7 @@ func TestChangeNamesHeldNodes(t *testing.T) {
 
 func TestBadRolloutsAreRefused(t *testing.T) {
 	c := newSite(t).local(t)
-	for want, q := range map[string]RolloutRequest{
+	for want, q := range map[string]rollout.RolloutRequest{
 		"not found":            {Select: "g4,nobody"},
 		"want latest":          {Select: "g4", Revision: "newest"},
 		"the state is at":      {Select: "g4", Revision: "99999"},
@@ -98,7 +98,8 @@ func TestAnAbortReturnsHoldsAndItsDryRunDoesNot(t *testing.T) {
 	n, _ := rig.State().Node("g4")
 	n.KernelArgs = []string{"nosmt"}
 	propose(t, rig.memory, fleet.Put(n))
-	plan, err := StartRollout.Send(t.Context(), c, RolloutRequest{Revision: "latest", Select: "g4"}, ChangeOptions{})
+	plan, err := StartRollout.Send(t.Context(), c, rollout.RolloutRequest{Revision: "latest", Select: "g4"},
+		ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +175,7 @@ func TestARenamedNodeKeepsTheFieldsThatSamaraWrote(t *testing.T) {
 }
 
 func TestEveryAnswerDescribesItsRollout(t *testing.T) {
-	c, ctx, q := newSite(t).local(t), t.Context(), RolloutRequest{Name: "r1", Select: "g4"}
+	c, ctx, q := newSite(t).local(t), t.Context(), rollout.RolloutRequest{Name: "r1", Select: "g4"}
 	check := func(v RolloutView, err error, want string) {
 		t.Helper()
 		d := v.Description

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 const (
@@ -119,7 +120,7 @@ func descriptions(views []RolloutView) []rollout.Description {
 }
 
 // activeSwarms returns the swarms of the image versions that most nodes download, for their boots or in advance.
-func activeSwarms(swarms Swarms, cluster rollout.Cluster) (all []SwarmView) {
+func activeSwarms(swarms Swarms, cluster rollout.Cluster) (all []tracker.SwarmView) {
 	fetching := map[fleet.ImageRef]int{}
 	for _, b := range cluster.Latest {
 		switch {

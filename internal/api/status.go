@@ -11,6 +11,8 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 var (
@@ -41,24 +43,24 @@ func (h StatusHandler) Routes() []Route {
 
 // A Status is how a controller and its cluster are.
 type Status struct {
-	Cluster  string         `json:"cluster"`
-	ID       string         `json:"id"` // of the controller that answers
-	Version  string         `json:"version"`
-	Role     string         `json:"role"`   // in the Raft group: leader, follower, candidate; suspended while the disk cannot be written
-	Leader   string         `json:"leader"` // the leading controller's id; "" if none is known
-	Quorum   bool           `json:"quorum"` // whether changes can be committed
-	Revision fleet.Revision `json:"revision"`
-	Uptime   time.Duration  `json:"uptime_ns"`
-	Nodes    map[string]int `json:"nodes"`    // how many nodes are in each state; see NodeView.State
-	Silent   []string       `json:"silent"`   // nodes that were up and stopped reporting, for any cause
-	Outdated []string       `json:"outdated"` // nodes that must boot to get their new image version, or new files of system overlays
-	Images   int            `json:"images"`   // image versions
-	Members  int            `json:"members"`  // controllers that gossip sees alive, this one included
-	Blobs    BlobUsage      `json:"blobs"`
-	Disk     DiskUsage      `json:"disk"`
-	Boot     BootServices   `json:"boot"`
-	Seeding  Seeding        `json:"seeding"`
-	Problems []Problem      `json:"problems"` // empty if all is well
+	Cluster  string              `json:"cluster"`
+	ID       string              `json:"id"` // of the controller that answers
+	Version  string              `json:"version"`
+	Role     string              `json:"role"`   // in the Raft group: leader, follower, candidate; suspended while the disk cannot be written
+	Leader   string              `json:"leader"` // the leading controller's id; "" if none is known
+	Quorum   bool                `json:"quorum"` // whether changes can be committed
+	Revision fleet.Revision      `json:"revision"`
+	Uptime   time.Duration       `json:"uptime_ns"`
+	Nodes    map[string]int      `json:"nodes"`    // how many nodes are in each state; see NodeView.State
+	Silent   []string            `json:"silent"`   // nodes that were up and stopped reporting, for any cause
+	Outdated []string            `json:"outdated"` // nodes that must boot to get their new image version, or new files of system overlays
+	Images   int                 `json:"images"`   // image versions
+	Members  int                 `json:"members"`  // controllers that gossip sees alive, this one included
+	Blobs    BlobUsage           `json:"blobs"`
+	Disk     DiskUsage           `json:"disk"`
+	Boot     BootServices        `json:"boot"`
+	Seeding  replication.Seeding `json:"seeding"`
+	Problems []Problem           `json:"problems"` // empty if all is well
 
 	Controllers []ControllerView `json:"controllers"`  // by id, as the one that answers sees them
 	Voters      int              `json:"voters"`       // controllers that have a vote
@@ -227,9 +229,9 @@ func isAre(names []string) string {
 
 // An Activity is what the cluster does now. It has the rollouts and downloads of the overview, in full.
 type Activity struct {
-	Status   Status        `json:"status"`
-	Rollouts []RolloutView `json:"rollouts"` // that have not ended, the latest first
-	Swarms   []SwarmView   `json:"swarms"`   // of the image versions that most nodes download
+	Status   Status              `json:"status"`
+	Rollouts []RolloutView       `json:"rollouts"` // that have not ended, the latest first
+	Swarms   []tracker.SwarmView `json:"swarms"`   // of the image versions that most nodes download
 
 	Operations []RolloutView `json:"operations,omitempty"` // the others that have not ended, the latest first
 }

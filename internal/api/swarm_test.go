@@ -9,18 +9,23 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
-func bannedPeer(node string) BannedPeer {
-	return BannedPeer{Node: node, Address: netip.MustParseAddr("10.1.0.11"), BannedBy: 2}
+func bannedPeer(node string) problem.BannedPeer {
+	return problem.BannedPeer{Node: node, Address: netip.MustParseAddr("10.1.0.11"), BannedBy: 2}
 }
 
 func TestSwarmOfAVersion(t *testing.T) {
 	rig := newRig(t)
 	c := rig.local(t)
-	rig.swarm = SwarmView{Size: 1000, Pieces: 4, Nodes: SwarmNodes{Total: 1, Complete: 1}, Sent: 1030, Ratio: 1.03,
-		Controllers: []SwarmController{{ID: "head", Alive: true, Seeds: true, Sent: 1030, Ratio: 1.03}},
-		Racks:       []SwarmRack{{Nodes: 1, Complete: 1, Have: 1}}, BannedPeers: []BannedPeer{bannedPeer("n1")}}
+	rig.swarm = tracker.SwarmView{Size: 1000, Pieces: 4, Nodes: tracker.SwarmNodes{Total: 1, Complete: 1}, Sent: 1030,
+		Ratio:       1.03,
+		Controllers: []replication.SwarmController{{ID: "head", Alive: true, Seeds: true, Sent: 1030, Ratio: 1.03}},
+		Racks: []tracker.SwarmRack{{Nodes: 1, Complete: 1,
+			Have: 1}}, BannedPeers: []problem.BannedPeer{bannedPeer("n1")}}
 	for _, name := range []string{"debian", "debian:1"} {
 		ref, err := fleet.ParseImageRef(name)
 		if err != nil {
@@ -46,7 +51,7 @@ func TestSwarmOfAVersion(t *testing.T) {
 
 func TestStatusNamesBannedPeers(t *testing.T) {
 	rig := newRig(t)
-	rig.banned = []BannedPeer{bannedPeer("n1"), bannedPeer("")}
+	rig.banned = []problem.BannedPeer{bannedPeer("n1"), bannedPeer("")}
 	rig.banned[1].BannedBy = 1
 	s, err := rig.local(t).Status(t.Context())
 	if err != nil {

@@ -47,14 +47,11 @@ type WipeRequest struct {
 
 // A WipeChange is the answer to a WipeRequest.
 type WipeChange struct {
-	Revision fleet.Revision `json:"revision"`
-	DryRun   bool           `json:"dry_run,omitempty"`
-	Nodes    []WipeNode     `json:"nodes"`
-	Warnings []string       `json:"warnings,omitempty"`
+	Revision fleet.Revision       `json:"revision"`
+	DryRun   bool                 `json:"dry_run,omitempty"`
+	Nodes    []diskcheck.WipeNode `json:"nodes"`
+	Warnings []string             `json:"warnings,omitempty"`
 }
-
-// A WipeNode is a node of a WipeChange.
-type WipeNode = diskcheck.WipeNode
 
 func (h WipeHandler) listWipes(_ context.Context, r *Request, _ None) (all []wipestatus.WipeStatus, err error) {
 	var names []string

@@ -22,6 +22,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -61,7 +62,7 @@ func swarmsOf(a *agents.Service, now func() time.Time) *tracker.Swarms {
 		Observed: func(state fleet.State) nodestate.Observations {
 			return nodestate.New(nodestate.NewRoster(state, state.ResolveAll()), nodestate.Source{Now: now()})
 		},
-		Origins: func(fleet.Digest) []api.SwarmController { return nil }}
+		Origins: func(fleet.Digest) []replication.SwarmController { return nil }}
 }
 
 // lastSeenAt reports whether the last report of a node that fetches a blob counts as made at that time.
@@ -344,7 +345,7 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 	swarms.Tracker = tracker.New(oneDomain) // which has no report of the node
 	view, err := swarms.Swarm(fleet.ImageRef{Name: "debian"})
 	must(t, err)
-	if !slices.ContainsFunc(view.Racks, func(r api.SwarmRack) bool { return r.Name == "r9" && r.Nodes == 1 }) {
+	if !slices.ContainsFunc(view.Racks, func(r tracker.SwarmRack) bool { return r.Name == "r9" && r.Nodes == 1 }) {
 		t.Errorf("the image's racks are %v", view.Racks)
 	}
 }

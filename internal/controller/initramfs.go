@@ -262,7 +262,7 @@ func (i *images) refreshInitramfs(ctx context.Context, name, kernel string, v fl
 
 // setInitramfs replicates the blob of c, commits c, and calls release.
 func (i *images) setInitramfs(ctx context.Context, c *fleet.SetInitramfs, release func()) error {
-	blobs := []api.ImageBlob{{Blob: c.Initramfs, Image: fleet.ImageRef{Name: c.Image, Version: c.Version}}}
+	blobs := []replication.ImageBlob{{Blob: c.Initramfs, Image: fleet.ImageRef{Name: c.Image, Version: c.Version}}}
 	return i.manager.Publish(ctx, blobs, release, func(api.Progress) {}, func(holders []string) error {
 		c.Holders = holders
 		_, err := i.store.Propose(ctx, fleet.Entry{

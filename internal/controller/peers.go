@@ -344,8 +344,8 @@ func (s *peerServer) Routes() []api.Route {
 		}),
 		api.PeerObserved.Bind(s.observed),
 		api.PeerRemembered.Bind(s.remembered),
-		api.PeerPull.Bind(func(ctx context.Context, r api.PullRequest, progress func(api.Progress)) (api.None, error) {
-			return api.None{}, s.blobs.Pull(ctx, r, progress)
+		api.PeerPull.Bind(func(ctx context.Context, r replication.PullRequest, note func(api.Progress)) (api.None, error) {
+			return api.None{}, s.blobs.Pull(ctx, r, note)
 		}),
 		api.PeerBlob.Bind(s.sendBlob),
 	}

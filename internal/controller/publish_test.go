@@ -89,7 +89,7 @@ type head struct {
 }
 
 // Pull implements replication.PeerClient.
-func (h *head) Pull(ctx context.Context, _ string, r api.PullRequest, progress func(api.Progress)) error {
+func (h *head) Pull(ctx context.Context, _ string, r replication.PullRequest, progress func(api.Progress)) error {
 	return h.manager.Pull(ctx, r, progress)
 }
 

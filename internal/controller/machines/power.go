@@ -260,7 +260,7 @@ func (m *Power) reboot(
 			}
 			now := m.journal.Present(name)
 			if now.Rebooting || now.ID != before[name].ID {
-				results[name] = power.Result{Node: name, State: api.StateRebooting}
+				results[name] = power.Result{Node: name, State: powerplan.StateRebooting}
 				delete(waiting, name)
 				progressed = m.env.Now()
 			} else if round%8 == 0 && m.since(progressed) < rebootTimeout-confirmTimeout && g.veto(name) == nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
@@ -85,7 +86,7 @@ func (s *site) waitReady(ctx context.Context) error {
 	for _, c := range s.Controllers {
 		err := lab.PollProgress(ctx, time.Second, func(ctx context.Context) (bool, int, string) {
 			status, err := statusOf(ctx, c)
-			ready := status.Nodes[api.StateReady]
+			ready := status.Nodes[nodestate.StateReady]
 			return ready == len(s.nodes.Nodes), ready, fmt.Sprint(c.Host.ID, " shows ", status.Nodes, err)
 		})
 		if err != nil {

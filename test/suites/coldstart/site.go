@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
@@ -170,7 +170,7 @@ func (s *Site) WaitReady(ctx context.Context) error {
 		client := c.Client()
 		err := lab.PollProgress(ctx, time.Second/2, func(ctx context.Context) (bool, int, string) {
 			status, err := client.Status(ctx)
-			ready := status.Nodes[api.StateReady]
+			ready := status.Nodes[nodestate.StateReady]
 			return ready == len(s.Machines), ready, fmt.Sprint(c.Host.ID, " shows ", status.Nodes, err)
 		})
 		client.Close()

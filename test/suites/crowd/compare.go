@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -91,7 +92,7 @@ func (r record) matches(truth Status) bool {
 		return false
 	}
 	if truth.Off {
-		return r.state == api.StateSilent
+		return r.state == nodestate.StateSilent
 	}
-	return r.state == api.StateReady && r.running == truth.Image
+	return r.state == nodestate.StateReady && r.running == truth.Image
 }

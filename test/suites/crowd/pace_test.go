@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
 )
@@ -38,7 +39,7 @@ func TestPacedNodesBootPhaseByPhase(t *testing.T) {
 
 	var status api.Status
 	check(t, controller.Ask(t.Context(), &status, "status"))
-	want := map[string]int{api.StateReady: 3, api.StateFailing: 1, api.StateUnseen: 40}
+	want := map[string]int{nodestate.StateReady: 3, nodestate.StateFailing: 1, nodestate.StateUnseen: 40}
 	if !maps.Equal(status.Nodes, want) {
 		t.Errorf("the states are %v, want %v", status.Nodes, want)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
 )
@@ -57,7 +58,7 @@ func TestRolloutOverThousandsOfNodes(t *testing.T) {
 		check(t, lab.PollProgress(t.Context(), 2*time.Second, func(ctx context.Context) (bool, int, string) {
 			var status api.Status
 			err := one.Ask(ctx, &status, "status")
-			ready := status.Nodes[api.StateReady]
+			ready := status.Nodes[nodestate.StateReady]
 			return ready == nodes, ready, fmt.Sprint(status.Nodes, err)
 		}))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/ipxe"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -125,7 +126,7 @@ func (s *scene) blockPort(t *testing.T, vm *lab.VM, from, linkUp string) {
 		if err := s.controller.Ask(ctx, &n, "node", "show", vm.Name); err != nil || n.State == "" {
 			t.Fatalf("samara node show: state %q, %v", n.State, err)
 		}
-		if slices.Contains([]string{api.StateFailing, api.StateStuck, api.StateQuarantined}, n.State) {
+		if slices.Contains([]string{nodestate.StateFailing, nodestate.StateStuck, nodestate.StateQuarantined}, n.State) {
 			t.Fatalf("after %q the node is %s: %s", linkUp, n.State, n.Failure)
 		}
 		return time.Now().After(forwards), "the port is blocked"

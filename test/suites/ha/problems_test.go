@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/monitor/explain"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/test/lab"
 )
@@ -375,7 +376,7 @@ func (x *trial) begins(p api.Problem) bool {
 // explained returns the problem as samara explain has it for its node.
 func (x *trial) explained(t *testing.T) (api.Problem, bool) {
 	t.Helper()
-	var e api.Explanation
+	var e explain.Explanation
 	if x.node != "" {
 		said := x.finders()[0].run(t, "explain", x.node, "-o", "json") // which fails if the node cannot boot
 		if err := json.Unmarshal([]byte(said.out), &e); err != nil {

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
@@ -142,7 +142,7 @@ func (h *hall) nodeIsSwitchedOff(t *testing.T) {
 	n, asked := h.nodes.Nodes[hasBMC], h.all[1]
 	n.SwitchOff() // the fake BMC is not wired to it
 	asked.samara(t, "power", "off", n.Name, "--yes")
-	if view := asked.node(t, n.Name); view.Down != "off" || view.State != api.StateSilent {
+	if view := asked.node(t, n.Name); view.Down != "off" || view.State != nodestate.StateSilent {
 		t.Errorf("after samara power off, %s is %s and down as %q, want silent and off", n.Name, view.State, view.Down)
 	}
 	h.awaitLabel(t, "off", n)
@@ -314,7 +314,7 @@ func (h *hall) checkLabels(t *testing.T, at *head, allowed ...string) map[string
 	labels := map[string][]string{}
 	for i, v := range views {
 		labels[v.Label()] = append(labels[v.Label()], v.Name)
-		if isDown := v.Down != "" || v.State == api.StateSilent; isDown && !h.nodes.Nodes[i].Status().Off {
+		if isDown := v.Down != "" || v.State == nodestate.StateSilent; isDown && !h.nodes.Nodes[i].Status().Off {
 			t.Fatalf("%s shows %s as %s, and it is on", at.Host.ID, v.Name, v.Label())
 		}
 	}
@@ -333,7 +333,7 @@ func (h *hall) checkEvents(t *testing.T) {
 		var all []events.Event
 		must(t, json.Unmarshal([]byte(at.samara(t, "events", "--limit", "0", "-o", "json")), &all))
 		for _, e := range all {
-			if !slices.Contains([]string{api.StateSilent, "node-silent", "nodes-down"}, e.Code) {
+			if !slices.Contains([]string{nodestate.StateSilent, "node-silent", "nodes-down"}, e.Code) {
 				continue
 			}
 			for _, name := range e.Nodes.Names() {

@@ -27,6 +27,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	netlab "github.com/samara-hpc/samara/test/lab"
 )
 
@@ -512,7 +513,7 @@ func (c *cluster) runs() {
 		client := one.Client()
 		defer client.Close()
 		n, err := client.Node(c.t.Context(), "running")
-		if err != nil || n.State != api.StateReady || n.Failure != "" {
+		if err != nil || n.State != nodestate.StateReady || n.Failure != "" {
 			c.t.Errorf("%s: a running node is %s %q, %v", one.Host.ID, n.State, n.Failure, err)
 		}
 	}

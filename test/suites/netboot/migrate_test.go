@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	netlab "github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
@@ -183,7 +184,7 @@ func TestRackMovesFromAnotherServerAndBack(t *testing.T) {
 			}
 		}
 	}
-	external := func(s api.Status) bool { return s.Nodes[api.StateExternal] == nodes && len(s.Problems) == 0 }
+	external := func(s api.Status) bool { return s.Nodes[nodestate.StateExternal] == nodes && len(s.Problems) == 0 }
 
 	leases()
 	console := b.power(rackMAC(3))

@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/monitor/explain"
 	"github.com/samara-hpc/samara/seeder"
 	netlab "github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
@@ -94,7 +95,7 @@ func (s *site) awaitProblem(text string, want bool) {
 }
 
 // explain returns what the first controller says of a node.
-func (s *site) explain(node string) (e api.Explanation) {
+func (s *site) explain(node string) (e explain.Explanation) {
 	s.t.Helper()
 	if err := s.Controllers[0].Ask(s.t.Context(), &e, "explain", node); err != nil {
 		s.t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
@@ -60,7 +60,7 @@ func imageIsPrefetched(h *fixture, m *Samara) {
 	t, at := h.t, m.Controllers[0]
 	_, err := at.Run(h.ctx, "node", "set", "n[001-005]", "--prefetch-ram")
 	h.must(err)
-	var groups []api.PrefetchGroup
+	var groups []rollout.PrefetchGroup
 	h.must(at.Ask(h.ctx, &groups, "image", "prefetch", ImageName, "--wait"))
 	size := m.Image.Root.Size
 	if len(groups) != 2 || groups[0].Have != 5*size || !strings.Contains(groups[1].Reason, "prefetch_ram") {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
@@ -81,7 +81,7 @@ func showsReady(ctx context.Context, c *lab.Controller, n *crowd.Node, after tim
 		return err
 	}
 	boot, _, err := c.Boot(ctx, n.Name)
-	if want := n.Status().BootID; view.Label() != api.StateReady || boot.ID != want || !boot.LastSeen.After(after) {
+	if want := n.Status().BootID; view.Label() != nodestate.StateReady || boot.ID != want || !boot.LastSeen.After(after) {
 		return fmt.Errorf("%s shows %s as %s in boot %q, seen at %s; want ready in boot %q, seen after %s (%v)",
 			c.Host.ID, n.Name, view.Label(), boot.ID, boot.LastSeen, want, after, err)
 	}
