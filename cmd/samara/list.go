@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -124,12 +125,10 @@ func fieldColumns(fields []string) (columns, error) {
 	return columns{mapSlice(fields, strings.ToUpper), func(n *listItem) [][]string {
 		cells := make([]string, len(paths))
 		for path, value := range n.values {
-			pattern, seen := patterns[path]
-			if !seen {
+			pattern := memo.Get(patterns, path, func() string {
 				f, _ := fleet.FieldByPath(path)
-				pattern = f.Path
-				patterns[path] = pattern
-			}
+				return f.Path
+			})
 			for i, p := range paths {
 				switch {
 				case p == path:

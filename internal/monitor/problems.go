@@ -108,33 +108,12 @@ func (v *View) secureBootObstacles(
 
 // survey returns what is wrong with the values and the files of all nodes. It waits a few seconds at most for files.
 func (v *View) survey(ctx context.Context, state fleet.State) problem.Survey {
-	survey := problem.Survey{Stored: v.stored.get(state), Current: true}
+	find := func() problem.Stored { return problem.FindStored(state, state.ResolveAll()) }
+	survey := problem.Survey{Stored: v.stored.Get(state.LastChange(), find), Current: true}
 	if v.from.Files != nil {
 		survey.Files, survey.Current = v.from.Files.Findings(ctx)
 	}
 	return survey
-}
-
-// A storedCache holds the problem.Stored of the last state, since that takes a look at every node.
-type storedCache struct {
-	mu     sync.Mutex
-	of     fleet.Revision // State.LastChange
-	stored problem.Stored
-}
-
-func (c *storedCache) get(state fleet.State) problem.Stored {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.of != state.LastChange() {
-		c.of, c.stored = state.LastChange(), problem.FindStored(state, state.ResolveAll())
-	}
-	return c.stored
-}
-
-func (c *storedCache) has(state fleet.State) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.of == state.LastChange()
 }
 
 // How often Run checks the cluster. Each check looks at all nodes, so the interval grows with their number.
@@ -173,7 +152,7 @@ func (v *View) Step(ctx context.Context, log *events.Log) {
 		v.lastChange, v.changedAt = state.LastChange(), v.from.Now()
 	}
 	var survey problem.Survey
-	if v.stored.has(state) || v.from.Now().Sub(v.changedAt) > surveyAfter {
+	if v.stored.Has(state.LastChange()) || v.from.Now().Sub(v.changedAt) > surveyAfter {
 		survey = v.survey(ctx, state)
 	}
 	if ctx.Err() != nil {

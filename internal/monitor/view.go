@@ -84,7 +84,7 @@ type View struct {
 
 	roster   memo.Last[fleet.Revision, nodestate.Roster]
 	pending  pending.Cache
-	stored   storedCache
+	stored   memo.Last[fleet.Revision, problem.Stored] // by State.LastChange
 	problems problem.Monitor
 
 	lastChange fleet.Revision // the State.LastChange that Step saw last

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
 	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // A Site is everything that templates can read, at one revision.
@@ -63,12 +64,7 @@ func (s *Site) init() {
 func memoize[K comparable, V any](f func(K) V) func(K) V {
 	known := map[K]V{}
 	return func(key K) V {
-		value, ok := known[key]
-		if !ok {
-			value = f(key)
-			known[key] = value
-		}
-		return value
+		return memo.Get(known, key, func() V { return f(key) })
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // maxSeparate is how many changed nodes that differ only in their own fields are shown one by one.
@@ -25,12 +26,10 @@ func Group(changed []Difference) []Difference {
 			key += "\x00" + d.Name
 		}
 		for _, f := range d.Fields {
-			isOwn, known := own[f.Name]
-			if !known {
+			isOwn := memo.Get(own, f.Name, func() bool {
 				field, ok := fleet.FieldByPath(f.Name)
-				isOwn = ok && field.NodeOnly
-				own[f.Name] = isOwn
-			}
+				return ok && field.NodeOnly
+			})
 			if isOwn && !exact {
 				f.Was, f.Is = strconv.FormatBool(f.Was != ""), strconv.FormatBool(f.Is != "")
 			}

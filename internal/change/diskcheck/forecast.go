@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // A Source is what a controller knows of machines and images.
@@ -118,12 +119,7 @@ func (f *forecaster) inputOf(n fleet.Node, layout fleet.DiskLayout) input {
 
 // check returns what is wrong with a layout on any machine.
 func (f *forecaster) check(in input) error {
-	err, known := f.invalid[in.key]
-	if !known {
-		err = diskplan.Check(in.layout)
-		f.invalid[in.key] = err
-	}
-	return err
+	return memo.Get(f.invalid, in.key, func() error { return diskplan.Check(in.layout) })
 }
 
 // plan returns the forecast of a node without what depends on the contents of its image.

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // Contents are the programs of an image, and the modules of one of its kernels, by name.
@@ -108,12 +109,7 @@ func (f *forecaster) lacking(ctx context.Context, in input) string {
 	if in.image.IsZero() || f.Contents == nil {
 		return ""
 	}
-	text, known := f.lacks[in.id()]
-	if !known {
-		text = f.findLacking(ctx, in)
-		f.lacks[in.id()] = text
-	}
-	return text
+	return memo.Get(f.lacks, in.id(), func() string { return f.findLacking(ctx, in) })
 }
 
 func (f *forecaster) findLacking(ctx context.Context, in input) string {

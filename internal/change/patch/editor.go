@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // An editor changes the fields of the objects that a patch selects.
@@ -169,13 +170,10 @@ func valueOf(o fleet.Object, path string) string {
 // profileValue is valueOf for a stored profile.
 func (e *editor) profileValue(profile, path string) string {
 	key := [2]string{profile, path}
-	value, known := e.ofProfiles[key]
-	if !known {
+	return memo.Get(e.ofProfiles, key, func() string {
 		p, _ := e.state.Profile(profile) // the state refuses an object whose profile does not exist
-		value = valueOf(fleet.Object{Profile: &p}, path)
-		e.ofProfiles[key] = value
-	}
-	return value
+		return valueOf(fleet.Object{Profile: &p}, path)
+	})
 }
 
 // resolvedValue returns the value of a field that is not a list, and the profile from which o inherits it, if any.

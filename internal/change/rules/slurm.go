@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/config/slurm"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -160,11 +161,10 @@ func slurmMismatches(s fleet.State, names []string) map[string][]string {
 	var example fleet.Node
 	for n := range nodestate.Resolve(s, names) {
 		in := slurm.InputOf(n.Settings, version)
-		warnings, known := byInput[in]
-		if !known {
-			_, warnings, _ = in.Parse(version)
-			byInput[in] = warnings
-		}
+		warnings := memo.Get(byInput, in, func() []string {
+			_, warnings, _ := in.Parse(version)
+			return warnings
+		})
 		if len(warnings) == 0 || hasOwnSlurmConf(s, n) {
 			continue
 		}

@@ -26,3 +26,20 @@ func (l *Last[K, V]) Get(key K, compute func() V) V {
 	}
 	return l.value
 }
+
+// Has reports whether Get would return a cached value for key.
+func (l *Last[K, V]) Has(key K) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.valid && l.key == key
+}
+
+// Get returns the value that a cache has for key, and first computes it if there is none.
+func Get[K comparable, V any](cache map[K]V, key K, compute func() V) V {
+	value, known := cache[key]
+	if !known {
+		value = compute()
+		cache[key] = value
+	}
+	return value
+}

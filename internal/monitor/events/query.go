@@ -7,6 +7,8 @@ import (
 	"sort"
 	"strings"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // Bounds of one answer of a Log.
@@ -35,12 +37,9 @@ func (f Filter) matcher() func(*Event) bool {
 		case f.Nodes == nil:
 			return true
 		}
-		hit, known := hits[e.Nodes]
-		if !known {
-			hit = slices.ContainsFunc(e.Nodes.Names(), func(name string) bool { return f.Nodes[name] })
-			hits[e.Nodes] = hit
-		}
-		return hit
+		return memo.Get(hits, e.Nodes, func() bool {
+			return slices.ContainsFunc(e.Nodes.Names(), func(name string) bool { return f.Nodes[name] })
+		})
 	}
 }
 
