@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // The settings of a node name the VLANs, bonds and bridges that it runs with. Its switch may or may not need them at
@@ -201,7 +202,7 @@ func bondDir(l cmdline.Link) string { return path.Join("/sys/class/net", l.Name,
 
 // hasPartner reports whether a device is a bond whose switch speaks LACP. Without one, a bond uses its port alone.
 func hasPartner(l cmdline.Link) bool {
-	return strings.Trim(readAttribute(bondDir(l), "ad_partner_mac"), "0:") != ""
+	return strings.Trim(sysfs.Text(bondDir(l), "ad_partner_mac"), "0:") != ""
 }
 
 func setUp(name string) error {

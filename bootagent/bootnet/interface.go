@@ -19,6 +19,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 const (
@@ -316,10 +317,9 @@ func (w *interfaceWatcher) describeInterfaces() error {
 // nicsWithoutDriver returns a message for each network card without a driver. devices is sysfs' directory of PCI devices.
 func nicsWithoutDriver(devices string) []string {
 	var texts []string
-	all, _ := filepath.Glob(filepath.Join(devices, "*"))
-	for _, dir := range all {
+	for _, dir := range sysfs.Glob(devices, "*") {
 		read := func(name string) string {
-			return strings.TrimPrefix(readAttribute(dir, name), "0x")
+			return strings.TrimPrefix(sysfs.Text(dir, name), "0x")
 		}
 		if _, err := os.Lstat(filepath.Join(dir, "driver")); err == nil || !strings.HasPrefix(read("class"), "02") { // 02: network controllers
 			continue

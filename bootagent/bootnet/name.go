@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -13,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // temporaryName is the name of a port between its old name and its new one.
@@ -78,11 +79,11 @@ func describesPort(sys, current, name string) bool {
 func portFacts(sys, name string) map[string]string {
 	port, _ := filepath.EvalSymlinks(filepath.Join(sys, "class/net", name))
 	facts := map[string]string{
-		"mac":      strings.ReplaceAll(readAttribute(port, "address"), ":", ""),
-		"portName": readAttribute(port, "phys_port_name"),
-		"port":     readAttribute(port, "dev_port"),
+		"mac":      strings.ReplaceAll(sysfs.Text(port, "address"), ":", ""),
+		"portName": sysfs.Text(port, "phys_port_name"),
+		"port":     sysfs.Text(port, "dev_port"),
 	}
-	slots, _ := filepath.Glob(filepath.Join(sys, "bus/pci/slots/*"))
+	slots := sysfs.Glob(sys, "bus/pci/slots/*")
 	for dir := port; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		var domain, bus, device, function int
 		if _, err := fmt.Sscanf(filepath.Base(dir), "%x:%x:%x.%d", &domain, &bus, &device, &function); err != nil {
@@ -91,20 +92,14 @@ func portFacts(sys, name string) map[string]string {
 		if facts["bus"] == "" { // the card; the others are bridges above it
 			facts["domain"], facts["bus"] = strconv.Itoa(domain), strconv.Itoa(bus)
 			facts["device"], facts["function"] = strconv.Itoa(device), strconv.Itoa(function)
-			facts["index"] = cmp.Or(readAttribute(dir, "acpi_index"), readAttribute(dir, "index"))
-			facts["slot"] = readAttribute(dir, "firmware_node/sun")
+			facts["index"] = cmp.Or(sysfs.Text(dir, "acpi_index"), sysfs.Text(dir, "index"))
+			facts["slot"] = sysfs.Text(dir, "firmware_node/sun")
 		}
 		for _, slot := range slots {
-			if facts["slot"] == "" && strings.HasPrefix(filepath.Base(dir), readAttribute(slot, "address")+".") {
+			if facts["slot"] == "" && strings.HasPrefix(filepath.Base(dir), sysfs.Text(slot, "address")+".") {
 				facts["slot"] = filepath.Base(slot)
 			}
 		}
 	}
 	return facts
-}
-
-// readAttribute returns the text of a file of sysfs, or "".
-func readAttribute(dir, name string) string {
-	text, _ := os.ReadFile(filepath.Join(dir, name))
-	return strings.TrimSpace(string(text))
 }

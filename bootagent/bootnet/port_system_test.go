@@ -16,6 +16,8 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4/server4"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // inNamespace reports whether the test runs in a network of its own, with that network's sysfs. If not, it has run the
@@ -86,15 +88,15 @@ func TestTheBootPortGetsItsName(t *testing.T) {
 			if b.Name != c.want || !strings.Contains(b.String(), c.failure) || (b.NameFailure == "") != (c.failure == "") {
 				t.Errorf("got %s, want %s %s", b, c.want, c.failure)
 			}
-			if got := readAttribute("/sys/class/net/"+c.want, "name_assign_type"); got != renamed {
+			if got := sysfs.Text("/sys/class/net/"+c.want, "name_assign_type"); got != renamed {
 				t.Errorf("name_assign_type is %q, want %s", got, renamed)
 			}
 			if l, err := netlink.LinkByName(c.other); err != nil || l.Attrs().Index != other.Index {
 				t.Errorf("the other port is not %s: %v", c.other, err)
 			}
-			changes := readAttribute("/sys/class/net/"+c.want, "carrier_changes")
+			changes := sysfs.Text("/sys/class/net/"+c.want, "carrier_changes")
 			b, err = port.Configure(t.Context()) // as after a crash of the agent
-			if got := readAttribute("/sys/class/net/"+c.want, "carrier_changes"); err != nil || got != changes {
+			if got := sysfs.Text("/sys/class/net/"+c.want, "carrier_changes"); err != nil || got != changes {
 				t.Errorf("a second time: %s, %v, and %s changes of the carrier; want %s", b, err, got, changes)
 			}
 		})
@@ -108,7 +110,7 @@ func TestConfigureWaitsUntilThePortForwardsWithItsMTU(t *testing.T) {
 	}
 	var frames atomic.Int32
 	plug(t, "eth0", func(conn net.PacketConn, peer net.Addr, m *dhcpv4.DHCPv4) {
-		if readAttribute("/sys/class/net/eth0", "mtu") != "1400" || frames.Add(1) > 1 {
+		if sysfs.Text("/sys/class/net/eth0", "mtu") != "1400" || frames.Add(1) > 1 {
 			serveDHCP(conn, peer, m)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // Args are the arguments. A missing one is the zero value.
@@ -144,9 +145,7 @@ func parseAddresses(value string) ([]netip.AddrPort, error) {
 		if err != nil || a.Port() == 0 || a.Addr().IsUnspecified() {
 			return nil, fmt.Errorf("%q: want IP:PORT", f)
 		}
-		if !slices.Contains(list, a) {
-			list = append(list, a)
-		}
+		list = orderedset.Add(list, a)
 	}
 	return list, nil
 }

@@ -2,13 +2,12 @@ package stage1
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // A node without its boot interface cannot even report what is wrong. So if the rules for modules keep that interface
@@ -30,10 +29,8 @@ func (s moduleSet) isAlwaysLoaded(name string) bool {
 
 // hasInterface reports whether dir, which is /sys/class/net, has an interface with that MAC, or any if it is zero.
 func hasInterface(dir string, mac fleet.MAC) bool {
-	files, _ := filepath.Glob(dir + "/*/address") // the pattern is valid
-	return slices.ContainsFunc(files, func(file string) bool {
-		text, _ := os.ReadFile(file) // the interface may be gone
-		have, err := fleet.ParseMAC(strings.TrimSpace(string(text)))
+	return slices.ContainsFunc(sysfs.Glob(dir, "*/address"), func(file string) bool {
+		have, err := fleet.ParseMAC(sysfs.Text(file)) // the interface may be gone
 		return err == nil && (have == mac || mac == fleet.MAC{})
 	})
 }

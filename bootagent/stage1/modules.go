@@ -19,6 +19,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // moduleDir is where package initramfs puts the files that a moduleSet is read from.
@@ -220,10 +221,8 @@ func (l *moduleLoader) watch(ctx context.Context, buses string) {
 
 // scanDevices loads the modules of devices that are new since the last scan, and reports whether there were any.
 func (l *moduleLoader) scanDevices(buses string) (added bool) {
-	devices, _ := filepath.Glob(buses + "/*/devices/*") // the pattern is valid
-	for _, device := range devices {
-		text, _ := os.ReadFile(device + "/modalias") // not every device has one
-		modalias := strings.TrimSpace(string(text))
+	for _, device := range sysfs.Glob(buses, "*/devices/*") {
+		modalias := sysfs.Text(device, "modalias") // not every device has one
 		if modalias == "" || l.devices[modalias] {
 			continue
 		}

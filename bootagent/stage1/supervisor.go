@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/meminfo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // Init is PID 1 of the initramfs. It mounts /dev, /proc, /sys and /run, keeps the agent running, and executes the
@@ -151,8 +152,7 @@ func (s *Supervisor) reap() (agent bool) {
 
 // countOOMKills returns how many processes the kernel has killed for lack of memory, or "" if that is not known.
 func countOOMKills() string {
-	counters, _ := os.ReadFile("/proc/vmstat")
-	_, rest, _ := strings.Cut(string(counters), "\noom_kill ")
+	_, rest, _ := strings.Cut(sysfs.Text("/proc/vmstat"), "\noom_kill ")
 	count, _, _ := strings.Cut(rest, "\n")
 	return count
 }
