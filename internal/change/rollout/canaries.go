@@ -38,7 +38,7 @@ func (c Cluster) chooseCanaries(nodes []string) []string {
 	chosen := map[string]bool{}
 	noneRuns := !slices.ContainsFunc(nodes, c.runs) // they may by the time that the rollout starts
 	for _, fit := range []func(string) bool{c.isHealthy, c.runs, func(string) bool { return noneRuns }} {
-		candidates := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !fit(node) })
+		candidates := filter(nodes, fit)
 		for len(candidates) > 0 {
 			best, most := candidates[0], 0
 			for _, node := range candidates {
@@ -55,7 +55,7 @@ func (c Cluster) chooseCanaries(nodes []string) []string {
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !chosen[node] })
+	return filter(nodes, func(node string) bool { return chosen[node] })
 }
 
 func countIn(set map[string]int, names []string) (n int) {

@@ -245,3 +245,8 @@ func setOf(nodes []string) map[string]bool {
 	}
 	return set
 }
+
+// filter returns a new slice with the nodes that pass a test.
+func filter(nodes []string, passes func(node string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !passes(node) })
+}

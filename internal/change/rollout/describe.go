@@ -376,12 +376,8 @@ func (g PrefetchGroup) Detail() string {
 
 // WaitLines returns which nodes wait for the image, which for the end of their jobs, and which for something else.
 func (v RolloutView) WaitLines() (lines []string) {
-	if len(v.Awaited) > 0 {
-		lines = append(lines, fleet.FoldNames(v.Awaited)+": they keep taking jobs until they have the image")
-	}
-	if len(v.Busy) > 0 {
-		lines = append(lines, fleet.FoldNames(v.Busy)+": jobs run there; they reboot when the jobs have ended")
-	}
+	lines = lineAbout(v.Awaited, "they keep taking jobs until they have the image")
+	lines = append(lines, lineAbout(v.Busy, "jobs run there; they reboot when the jobs have ended")...)
 	for _, w := range v.Waits {
 		lines = append(lines, "waiting for "+fleet.FoldNames(w.Nodes)+": "+w.Reason)
 	}

@@ -27,7 +27,11 @@ func WhyProtected(state fleet.State, node string, b fleet.Boot, now time.Time) s
 
 // warnOf returns one warning about those of some nodes to which it applies, or none.
 func warnOf(nodes []string, applies func(node string) bool, text string) []string {
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !applies(node) })
+	return lineAbout(filter(nodes, applies), text)
+}
+
+// lineAbout returns the line "n[1-4]: text", or no line if there are no nodes.
+func lineAbout(nodes []string, text string) []string {
 	if len(nodes) == 0 {
 		return nil
 	}

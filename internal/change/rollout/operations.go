@@ -278,18 +278,12 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 			unreachable = append(unreachable, n.Name)
 		}
 	}
-	if len(undrained) > 0 {
-		warnings = append(warnings, fleet.FoldNames(undrained)+": without the setting scheduler or drain, "+
-			"nothing waits for jobs there")
-	}
-	if len(dead) > 0 {
-		warnings = append(warnings, fleet.FoldNames(dead)+": shown as dead, so they need no drain; "+
-			"if they are only cut off from the network, their jobs may be lost"+
-			reasonIf(boots(plan), "; if they are off, this switches them on"))
-	}
-	if len(unreachable) > 0 {
-		warnings = append(warnings, fleet.FoldNames(unreachable)+": no BMC address, so they cannot be switched")
-	}
+	warnings = append(warnings, lineAbout(undrained, "without the setting scheduler or drain, "+
+		"nothing waits for jobs there")...)
+	warnings = append(warnings, lineAbout(dead, "shown as dead, so they need no drain; "+
+		"if they are only cut off from the network, their jobs may be lost"+
+		reasonIf(boots(plan), "; if they are off, this switches them on"))...)
+	warnings = append(warnings, lineAbout(unreachable, "no BMC address, so they cannot be switched")...)
 	if slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool { return s.Stops() || s.Restarts() }) {
 		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
 	}

@@ -168,11 +168,7 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 
 // LeftOut returns a warning about the selected nodes that a rollout leaves out because of their maintenance.
 func (c Cluster) LeftOut(selected []string) []string {
-	nodes := slices.DeleteFunc(slices.Clone(selected), func(node string) bool { return !c.State.InMaintenance(node) })
-	if len(nodes) == 0 {
-		return nil
-	}
-	return []string{fleet.FoldNames(nodes) + ": left out; in maintenance"}
+	return warnOf(selected, c.State.InMaintenance, "left out; in maintenance")
 }
 
 // checkName refuses to replace the ended rollout that broke a canary, since stillBroken needs it.
@@ -319,12 +315,8 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 			return nil, err
 		}
 	}
-	sorted := slices.Sorted(slices.Values(nodes))
-	isOutside := func(name string) bool {
-		_, found := slices.BinarySearch(sorted, name)
-		return !found
-	}
-	if slices.ContainsFunc(canaries, isOutside) {
+	included := setOf(nodes)
+	if slices.ContainsFunc(canaries, func(name string) bool { return !included[name] }) {
 		return nil, fmt.Errorf("%w canaries %s: they must be among the nodes of the rollout", fleet.ErrInvalid, fleet.FoldNames(canaries))
 	}
 	if q.IsUpdate() {

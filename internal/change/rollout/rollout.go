@@ -192,29 +192,19 @@ func provedElsewhere(r fleet.Rollout, latest map[string]fleet.Boot, now time.Tim
 }
 
 // canaryWarnings returns why the canaries of a plan may miss a defect of its target.
-func canaryWarnings(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) (warnings []string) {
-	var degraded, old []string
-	for _, node := range r.Waves[0] {
+func canaryWarnings(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) []string {
+	alive := filter(r.Waves[0], func(node string) bool { return nodestate.IsAlive(latest[node], now) })
+	isDegraded := func(node string) bool { return len(latest[node].Faults) > 0 }
+	hasOldAgent := func(node string) bool {
 		b := latest[node]
-		if !nodestate.IsAlive(b, now) {
-			continue
-		}
-		if len(b.Faults) > 0 {
-			degraded = append(degraded, node)
-		}
-		if r.Method == fleet.MethodRefresh && b.Reached(fleet.PhaseReady) && !b.Health.Compared {
-			old = append(old, node)
-		}
+		return r.Method == fleet.MethodRefresh && b.Reached(fleet.PhaseReady) && !b.Health.Compared
 	}
-	if len(degraded) > 0 {
-		warnings = append(warnings, fleet.FoldNames(degraded)+": a canary that is degraded cannot show that the "+
-			"target causes the same fault; repair it, or choose other --canaries")
-	}
-	if len(old) > 0 {
-		warnings = append(warnings, fleet.FoldNames(old)+": a canary with an agent of an earlier release does not "+
-			"notice a mount or a unit that the refresh breaks; reboot it first, or choose other --canaries")
-	}
-	return warnings
+	return slices.Concat(
+		warnOf(alive, isDegraded, "a canary that is degraded cannot show that the "+
+			"target causes the same fault; repair it, or choose other --canaries"),
+		warnOf(alive, hasOldAgent, "a canary with an agent of an earlier release does not "+
+			"notice a mount or a unit that the refresh breaks; reboot it first, or choose other --canaries"),
+	)
 }
 
 // lackOfProof returns why no node can prove the target of a rollout, and what to do about it. It is "" if one of the

@@ -27,7 +27,7 @@ func (c Cluster) Obstacles(image fleet.ImageRef, nodes []string) (all []Obstacle
 	if image.IsZero() || err != nil {
 		return nil
 	}
-	running := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return !c.runs(name) })
+	running := filter(nodes, c.runs)
 	allLegacy := true // all these nodes have a systemd older than 254
 	for n := range nodestate.Resolve(c.State, running) {
 		b := c.Latest[n.Name]

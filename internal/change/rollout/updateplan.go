@@ -211,13 +211,13 @@ func (p *updatePlanner) checkNames() error {
 // withEachModel returns canaries with one more for each model among some nodes that they lack, in the order of nodes.
 func (c Cluster) withEachModel(canaries, nodes []string) []string {
 	chosen, models := map[string]bool{}, map[string]bool{}
-	healthy := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !c.isHealthy(node) })
+	healthy := filter(nodes, c.isHealthy)
 	for i, node := range slices.Concat(canaries, healthy, nodes) {
 		if model := c.Machines.Of(node).Model(); i < len(canaries) || !models[model] {
 			chosen[node], models[model] = true, true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !chosen[node] })
+	return filter(nodes, func(node string) bool { return chosen[node] })
 }
 
 // updateFacts returns a fact for each value that an update changes, and one for its command. Only a plan has all of
