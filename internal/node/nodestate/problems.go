@@ -154,22 +154,18 @@ func (f nodeObservation) hasBMCInIPv6Network() bool {
 
 // ignoresHealthPolicy reports whether a node has settings for its health that its agent does not know.
 func (f nodeObservation) ignoresHealthPolicy() bool {
-	if f.boot.Health.Compared || !f.boot.Reached(fleet.PhaseReady) {
-		return false
-	}
-	state := f.placeholders.state
-	n, _ := state.Node(f.node.Name)
-	return state.HealthPolicyOf(n) != fleet.HealthPolicy{}
+	return !f.boot.Health.Compared && f.boot.Reached(fleet.PhaseReady) && f.healthPolicy() != fleet.HealthPolicy{}
 }
 
 // ignoresBaseline reports whether a node is to be quarantined by its baseline, and its agent cannot do that.
 func (f nodeObservation) ignoresBaseline() bool {
-	if f.boot.Health.Parts != "" || !f.boot.Reached(fleet.PhaseReady) {
-		return false
-	}
+	return f.boot.Health.Parts == "" && f.boot.Reached(fleet.PhaseReady) && f.healthPolicy().Baseline
+}
+
+func (f nodeObservation) healthPolicy() fleet.HealthPolicy {
 	state := f.placeholders.state
 	n, _ := state.Node(f.node.Name)
-	return state.HealthPolicyOf(n).Baseline
+	return state.HealthPolicyOf(n)
 }
 
 // baselineConditions returns what is wrong with the firmware and the BIOS settings of a node, unless a rollout is about

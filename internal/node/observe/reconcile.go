@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -89,10 +90,7 @@ func (j *Journal) removeFacts(node string, isStray func(fleet.MAC) bool, removed
 
 // nodes returns the names of the nodes that have a record, in no order. The caller holds j.mu.
 func (j *Journal) nodes() []string {
-	names := make([]string, 0, len(j.records))
-	for node := range j.records {
-		names = append(names, node)
-	}
+	names := slices.AppendSeq(make([]string, 0, len(j.records)), maps.Keys(j.records))
 	for node := range j.warnings {
 		if j.records[node] == nil {
 			names = append(names, node)

@@ -68,10 +68,7 @@ func (j *Journal) UnknownMachines() []fleet.UnknownMachine {
 		}
 	}
 	slices.SortFunc(machines, func(a, b fleet.UnknownMachine) int {
-		if c := b.Last.Compare(a.Last); c != 0 {
-			return c
-		}
-		return slices.Compare(a.MAC[:], b.MAC[:])
+		return cmp.Or(b.Last.Compare(a.Last), slices.Compare(a.MAC[:], b.MAC[:]))
 	})
 	return machines
 }

@@ -15,15 +15,9 @@ import (
 // RecordWave records that this controller has seen the beginning of a wave with the machine that has a MAC. logged is
 // the time of the wave in fleet.Rollout.WavesBegun.
 func (j *Journal) RecordWave(mac fleet.MAC, logged time.Time) {
-	node, ok := j.nodeOf(mac)
-	if !ok {
-		return
+	if node, ok := j.nodeOf(mac); ok {
+		j.record(node, Sighting{MAC: mac, Kind: kindWave, Subject: subjectOf(logged)})
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	now := j.now()
-	s := Sighting{MAC: mac, Kind: kindWave, Stamp: j.clock.next(now), At: now, Subject: subjectOf(logged)}
-	j.addSighting(node, "", s)
 }
 
 // wavesOf returns fleet.Boot.Waves for a boot. What a boot runs is decided with its script, or without one when its
