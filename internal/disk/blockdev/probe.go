@@ -89,15 +89,17 @@ type edges struct {
 func readEdges(device io.ReaderAt, size int64) (edges, error) {
 	length := min(max(size, 0), edgeSize)
 	e := edges{make([]byte, length), make([]byte, length), size}
-	for _, part := range [...]struct {
-		data   []byte
-		offset int64
-	}{{e.head, 0}, {e.tail, size - length}} {
-		if n, err := device.ReadAt(part.data, part.offset); n < len(part.data) {
-			return edges{}, fmt.Errorf("read at byte %d: %w", part.offset+int64(n), err)
-		}
+	if err := readFull(device, e.head, 0); err != nil {
+		return edges{}, err
 	}
-	return e, nil
+	return e, readFull(device, e.tail, size-length)
+}
+
+func readFull(device io.ReaderAt, b []byte, offset int64) error {
+	if n, err := device.ReadAt(b, offset); n < len(b) {
+		return fmt.Errorf("read at byte %d: %w", offset+int64(n), err)
+	}
+	return nil
 }
 
 // at returns length bytes from an offset, or zeros if they are not within one of the edges.

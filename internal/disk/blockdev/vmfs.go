@@ -1,7 +1,6 @@
 package blockdev
 
 import (
-	"fmt"
 	"io"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -21,8 +20,8 @@ func probeVMFS(device io.ReaderAt, size int64) (fleet.DiskContent, error) {
 		if s.at+int64(len(block)) > size {
 			break
 		}
-		if n, err := device.ReadAt(block, s.at); n < len(block) {
-			return fleet.DiskContent{}, fmt.Errorf("read at byte %d: %w", s.at+int64(n), err)
+		if err := readFull(device, block, s.at); err != nil {
+			return fleet.DiskContent{}, err
 		}
 		if string(block[:len(s.magic)]) == s.magic {
 			return fleet.DiskContent{Type: s.kind}, nil

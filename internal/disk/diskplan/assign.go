@@ -207,7 +207,7 @@ func (p *planner) assignMembers(r fleet.RAID) error {
 // empties reports whether the layout allows an array to be made anew at any boot.
 func (p *planner) empties(r fleet.RAID) bool {
 	return isSet(r.Wipe) && slices.ContainsFunc(p.layout.Filesystems, func(f fleet.Filesystem) bool {
-		return f.Device == r.Device() && f.Format != "" && isSet(f.Wipe)
+		return f.Device == r.Device() && wipes(f)
 	})
 }
 

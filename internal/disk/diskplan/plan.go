@@ -150,12 +150,8 @@ func New(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error)
 
 // mayHoldCache reports whether the setting cache chooses d, or an entry of disks that declares the cache.
 func mayHoldCache(l fleet.DiskLayout, d fleet.FoundDisk) bool {
-	matches := func(text string) bool {
-		s, err := fleet.ParseDiskSelector(text)
-		return err == nil && s.Matches(d)
-	}
-	return matches(l.Cache.Disks) || slices.ContainsFunc(l.Disks, func(entry fleet.Disk) bool {
-		return matches(entry.Device) && declares(fleet.DiskLayout{Disks: []fleet.Disk{entry}}, fleet.CacheLabel)
+	return selects(l.Cache.Disks, d) || slices.ContainsFunc(l.Disks, func(entry fleet.Disk) bool {
+		return selects(entry.Device, d) && declares(fleet.DiskLayout{Disks: []fleet.Disk{entry}}, fleet.CacheLabel)
 	})
 }
 

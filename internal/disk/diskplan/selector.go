@@ -66,3 +66,9 @@ func checkTerms(text string) error {
 	}
 	return nil
 }
+
+// selects reports whether a selector is valid and matches d.
+func selects(selector string, d fleet.FoundDisk) bool {
+	s, err := fleet.ParseDiskSelector(selector)
+	return err == nil && s.Matches(d)
+}

@@ -67,8 +67,7 @@ func (p *planner) mustSpare(d *disk) bool {
 		entries = append(entries, fleet.Disk{Device: r.Disks, Partitions: []fleet.Partition{{Label: r.Name}}})
 	}
 	entries = slices.DeleteFunc(entries, func(e fleet.Disk) bool {
-		s, err := fleet.ParseDiskSelector(e.Device)
-		return err != nil || strings.HasPrefix(e.Device, "/") || !s.Matches(d.FoundDisk)
+		return strings.HasPrefix(e.Device, "/") || !selects(e.Device, d.FoundDisk)
 	})
 	declared := slices.DeleteFunc(slices.Clone(d.Partitions), func(old fleet.FoundPartition) bool {
 		return !declares(fleet.DiskLayout{Disks: entries}, old.Label)
