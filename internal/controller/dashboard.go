@@ -90,24 +90,14 @@ func (s *services) sessionKey() ([]byte, error) {
 
 // followSessions has the sessions learn the events that this controller has, and then new ones as they come.
 func (s *services) followSessions() {
-	var cursor events.Cursor
-	learn := func(ctx context.Context) (some bool) {
-		var news []events.Event
-		news, cursor = s.events.After(ctx, cursor)
-		s.sessions.Learn(news)
-		return len(news) > 0
-	}
 	atOnce, cancel := context.WithCancel(context.Background())
 	cancel()
-	for more := true; more; {
-		more = learn(atOnce)
+	news, cursor := s.events.After(atOnce, events.Cursor{})
+	for len(news) > 0 {
+		s.sessions.Learn(news)
+		news, cursor = s.events.After(atOnce, cursor)
 	}
-	s.run("sessions", func(ctx context.Context) error {
-		for ctx.Err() == nil {
-			learn(ctx)
-		}
-		return nil
-	})
+	s.followEvents("sessions", cursor, s.sessions.Learn)
 }
 
 // otherDashboards returns the URLs of the other controllers' dashboards.

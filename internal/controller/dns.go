@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -25,12 +24,7 @@ func (s *services) openDNS(fleet.Cluster) error {
 		Logger:     s.Logger,
 	})
 	s.run("name server", s.dns.Run)
-	s.run("names", func(ctx context.Context) error {
-		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
-			s.dns.SetState(state)
-			return nil
-		})
-	})
+	s.followState("names", s.dns.SetState)
 	return nil
 }
 

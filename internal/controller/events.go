@@ -25,19 +25,9 @@ func (s *services) openEvents(fleet.Cluster) error {
 		},
 	})
 	s.run("events", s.events.Run)
-	s.run("events of changes", func(ctx context.Context) error {
-		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
-			s.events.AddChanges(state)
-			return nil
-		})
-	})
-	s.run("observations from events", func(ctx context.Context) error {
-		for cursor := (events.Cursor{}); ctx.Err() == nil; {
-			var news []events.Event
-			news, cursor = s.events.After(ctx, cursor)
-			events.Observe(s.journal, news)
-		}
-		return nil
+	s.followState("events of changes", s.events.AddChanges)
+	s.followEvents("observations from events", events.Cursor{}, func(news []events.Event) {
+		events.Observe(s.journal, news)
 	})
 	s.run("event of an outage", func(ctx context.Context) error {
 		if retry.Sleep(ctx, fleet.ReportsWithin) == nil {
@@ -47,6 +37,18 @@ func (s *services) openEvents(fleet.Cluster) error {
 		return nil
 	})
 	return nil
+}
+
+// followEvents adds a component that calls do with the events after cursor, as they come.
+func (s *services) followEvents(name string, cursor events.Cursor, do func([]events.Event)) {
+	s.run(name, func(ctx context.Context) error {
+		for ctx.Err() == nil {
+			var news []events.Event
+			news, cursor = s.events.After(ctx, cursor)
+			do(news)
+		}
+		return nil
+	})
 }
 
 // fetchEvents copies the events that a peer has, until ctx ends. It begins with all of them, which restores what this

@@ -131,6 +131,16 @@ func (s *services) run(name string, run func(context.Context) error) {
 	s.components = append(s.components, component{name, run})
 }
 
+// followState adds a component that calls do with the state, as eachState does.
+func (s *services) followState(name string, do func(fleet.State)) {
+	s.run(name, func(ctx context.Context) error {
+		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
+			do(state)
+			return nil
+		})
+	})
+}
+
 // handle adds a handler to those that the API server will have.
 func (s *services) handle(h api.Handler) { s.handlers = append(s.handlers, h) }
 
@@ -370,12 +380,7 @@ func (s *services) openMachines(fleet.Cluster) error {
 	s.handle(power)
 	s.run("firmware", power.Run)
 	waves := &machines.WaveRecorder{Journal: s.journal}
-	s.run("observations of waves", func(ctx context.Context) error {
-		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
-			waves.Record(state)
-			return nil
-		})
-	})
+	s.followState("observations of waves", waves.Record)
 	s.consoles = machines.NewConsoles(machines.ConsolesConfig{
 		Dir:    s.dir.path("consoles"),
 		Self:   s.me,
