@@ -64,10 +64,7 @@ func Init(ctx context.Context, o InitOptions) error {
 	if d.initialised() {
 		return d.errExists()
 	}
-	if err := makeDir(o.Dir); err != nil {
-		return err
-	}
-	unlock, err := d.lock()
+	unlock, err := d.createAndLock()
 	if err != nil {
 		return err
 	}
@@ -251,10 +248,7 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 	if d.initialised() {
 		return Joined{}, d.errExists()
 	}
-	if err := makeDir(o.Dir); err != nil {
-		return Joined{}, err
-	}
-	unlock, err := d.lock()
+	unlock, err := d.createAndLock()
 	if err != nil {
 		return Joined{}, err
 	}
@@ -311,15 +305,16 @@ func (d dir) errExists() error {
 	return fmt.Errorf("controller in %s: %w: %s of cluster %s; to make it another one, stop it and move that directory away", d, fleet.ErrExists, me.ID, me.Cluster)
 }
 
-func makeDir(path string) error {
-	err := os.MkdirAll(path, 0o700)
+// createAndLock creates the directory if it is absent, and locks it.
+func (d dir) createAndLock() (unlock func(), err error) {
+	err = os.MkdirAll(string(d), 0o700)
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("create the controller's directory: %w; run as root", err)
+		return nil, fmt.Errorf("create the controller's directory: %w; run as root", err)
 	}
 	if err != nil {
-		return fmt.Errorf("create the controller's directory: %w", err)
+		return nil, fmt.Errorf("create the controller's directory: %w", err)
 	}
-	return nil
+	return d.lock()
 }
 
 // joinKey returns a certificate request for the key of an interrupted Join, or for a new one. The key is on disk before the cluster sees

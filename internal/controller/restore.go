@@ -125,10 +125,7 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 	if err := ownAddress(o.Address); err != nil {
 		return plan, err
 	}
-	if err := makeDir(o.Dir); err != nil {
-		return plan, err
-	}
-	unlock, err := d.lock()
+	unlock, err := d.createAndLock()
 	if err != nil {
 		return plan, err
 	}
