@@ -36,7 +36,7 @@ type checker interface {
 
 // Check asks the BMCs of machines what they offer, and changes nothing. Its results and progress are as those of Do.
 func (s *Switch) Check(ctx context.Context, machines []bmc.Machine, finished func(Check)) []Check {
-	return forEach(machines, finished, func(m bmc.Machine) Check {
+	return ForEach(machines, len(machines), finished, func(m bmc.Machine) Check {
 		c := Check{Node: m.Node, Protocol: bmc.ProtocolOf(m)}
 		err := s.inspect(ctx, m, func(ctx context.Context, b connection) (err error) {
 			if c.State, err = bmc.RetryWhileBusy(ctx, func() (State, error) { return b.state(ctx) }); err != nil {
@@ -91,7 +91,7 @@ func (s *Switch) inspect(ctx context.Context, m bmc.Machine, read func(context.C
 func (s *Switch) Sensors(
 	ctx context.Context, machines []bmc.Machine, events int, finished func(sensors.Sensors),
 ) []sensors.Sensors {
-	return forEach(machines, finished, func(m bmc.Machine) sensors.Sensors {
+	return ForEach(machines, len(machines), finished, func(m bmc.Machine) sensors.Sensors {
 		found := sensors.Sensors{Node: m.Node}
 		err := s.inspect(ctx, m, func(ctx context.Context, b connection) error {
 			switch b := b.(type) {
@@ -123,7 +123,7 @@ const recordedEvents = 20 // entries of the BMC's event log
 // Record checks the BMCs of machines and reads their sensors, and changes nothing. Its results and progress are as
 // those of Do.
 func (s *Switch) Record(ctx context.Context, machines []bmc.Machine, finished func(Recording)) []Recording {
-	return forEach(machines, finished, func(m bmc.Machine) Recording {
+	return ForEach(machines, len(machines), finished, func(m bmc.Machine) Recording {
 		var r Recording
 		r.Answers, r.Omitted = bmc.Record(ctx, func(ctx context.Context) {
 			r.Check = s.Check(ctx, []bmc.Machine{m}, nil)[0]

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -148,25 +149,28 @@ func (s *Switch) NewPacer() *redfish.Pacer {
 // another one for each maxRequests BMCs that do not answer, and for each maxSwitching machines that do not reach their
 // state. It calls finished, which may be nil, with each result as soon as it is known, and with one at a time.
 func (s *Switch) Do(ctx context.Context, machines []bmc.Machine, a Action, finished func(Result)) []Result {
-	return forEach(machines, finished, func(m bmc.Machine) Result { return s.one(ctx, m, a) })
+	return ForEach(machines, len(machines), finished, func(m bmc.Machine) Result { return s.one(ctx, m, a) })
 }
 
-// forEach calls do for all machines at once, and returns the results in their order.
-func forEach[T any](machines []bmc.Machine, finished func(T), do func(bmc.Machine) T) []T {
+// ForEach calls do for up to limit machines at a time, and returns the results in their order. Unless finished is nil,
+// it is called with one result at a time.
+func ForEach[M, T any](machines []M, limit int, finished func(T), do func(M) T) []T {
 	results := make([]T, len(machines))
-	var wait sync.WaitGroup
 	var mu sync.Mutex
+	var working errgroup.Group
+	working.SetLimit(limit)
 	for i, m := range machines {
-		wait.Go(func() {
+		working.Go(func() error {
 			results[i] = do(m)
 			if finished != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				finished(results[i])
 			}
+			return nil
 		})
 	}
-	wait.Wait()
+	_ = working.Wait() // the results have the errors
 	return results
 }
 

@@ -103,21 +103,7 @@ var errNotReadable = errors.New("only a BMC with the driver redfish has an inven
 
 // forEachNode calls do for a limited number of nodes at a time, and finished with one result at a time.
 func forEachNode(nodes []string, do func(node string) power.Result, finished func(power.Result)) []power.Result {
-	results := make([]power.Result, len(nodes))
-	var mu sync.Mutex
-	var working errgroup.Group
-	working.SetLimit(maxReaders)
-	for i, node := range nodes {
-		working.Go(func() error {
-			results[i] = do(node)
-			mu.Lock()
-			defer mu.Unlock()
-			finished(results[i])
-			return nil
-		})
-	}
-	_ = working.Wait() // the results have the errors
-	return results
+	return power.ForEach(nodes, maxReaders, finished, do)
 }
 
 func resultOf(node string, state power.State, err error) power.Result {
