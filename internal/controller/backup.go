@@ -5,10 +5,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"hash"
 	"io"
 	"time"
 
@@ -150,12 +148,8 @@ func (w *backupWriter) put(name string, size int64, r io.Reader) {
 	}
 	sum := sha256.New()
 	if _, w.err = io.Copy(io.MultiWriter(w.tar, sum), r); w.err == nil {
-		w.note(name, sum)
+		fmt.Fprintf(&w.sums, "%x  %s\n", sum.Sum(nil), name)
 	}
-}
-
-func (w *backupWriter) note(name string, sum hash.Hash) {
-	fmt.Fprintf(&w.sums, "%s  %s\n", hex.EncodeToString(sum.Sum(nil)), name)
 }
 
 func (w *backupWriter) putBlob(ctx context.Context, from *blob.Store, b fleet.Blob) {

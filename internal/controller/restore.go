@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -261,7 +260,7 @@ func visitBackup(r io.Reader, visit func(name string, size int64, r io.Reader) e
 		if _, err := io.Copy(io.Discard, entry); err != nil {
 			return fmt.Errorf("%w: %s: %w", ErrBackup, h.Name, err)
 		}
-		fmt.Fprintf(&sums, "%s  %s\n", hex.EncodeToString(sum.Sum(nil)), h.Name)
+		fmt.Fprintf(&sums, "%x  %s\n", sum.Sum(nil), h.Name)
 	}
 }
 

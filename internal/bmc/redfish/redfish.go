@@ -57,28 +57,13 @@ func redfishTransport(m bmc.Machine) tolerantTransport {
 	if m.Dial == nil {
 		m.Dial = (&net.Dialer{Timeout: 10 * time.Second}).DialContext
 	}
-	return tolerantTransport{limitedTransport{&http.Transport{
+	return tolerantTransport{&http.Transport{
 		DialContext:         m.Dial,
 		TLSHandshakeTimeout: 10 * time.Second,
 		TLSClientConfig:     tlsConfig(m),
 		DisableCompression:  true,
 		IdleConnTimeout:     idleTimeout,
-	}}}
-}
-
-// A limitedTransport ends responses after maxResponse bytes. It also records them for bmc.Record.
-type limitedTransport struct{ *http.Transport }
-
-func (t limitedTransport) RoundTrip(q *http.Request) (*http.Response, error) {
-	resp, err := t.Transport.RoundTrip(q)
-	if err != nil {
-		return nil, err
-	}
-	resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
-	if err := recordRedfish(q, resp); err != nil {
-		return nil, err
-	}
-	return resp, nil
+	}}
 }
 
 // A Link refers to a resource. The zero value is a link that the BMC does not have.

@@ -14,8 +14,9 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc"
 )
 
-// A tolerantTransport corrects the responses of BMCs that net/http or gofish would misread.
-type tolerantTransport struct{ limitedTransport }
+// A tolerantTransport corrects the responses of BMCs that net/http or gofish would misread. Before that, it ends
+// them after maxResponse bytes and records them for bmc.Record.
+type tolerantTransport struct{ *http.Transport }
 
 var errPlainHTTP = errors.New("it redirects to HTTP without TLS, which would expose the password; " +
 	"update its firmware, or correct the proxy in front of it")
@@ -25,8 +26,12 @@ func (t tolerantTransport) RoundTrip(q *http.Request) (*http.Response, error) {
 	if q.URL.Scheme != "https" {
 		return nil, errPlainHTTP
 	}
-	resp, err := t.limitedTransport.RoundTrip(q)
+	resp, err := t.Transport.RoundTrip(q)
 	if err != nil {
+		return nil, err
+	}
+	resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
+	if err := recordRedfish(q, resp); err != nil {
 		return nil, err
 	}
 	switch {
