@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -66,13 +67,8 @@ func (r *reconciler) run(ctx context.Context) {
 
 // others returns the other controllers in Raft's configuration.
 func (r *reconciler) others() []raft.Server {
-	var others []raft.Server
-	for _, v := range r.servers() {
-		if v.ID != raft.ServerID(r.config.ID) {
-			others = append(others, v)
-		}
-	}
-	return others
+	isSelf := func(v raft.Server) bool { return v.ID == raft.ServerID(r.config.ID) }
+	return slices.DeleteFunc(slices.Clone(r.servers()), isSelf)
 }
 
 // peers returns what this controller knows of the others: nothing unless it leads.

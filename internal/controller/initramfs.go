@@ -121,12 +121,7 @@ func staticFor(program []byte, arch string) bool {
 	if err != nil || f.Machine != machine {
 		return false
 	}
-	for _, p := range f.Progs {
-		if p.Type == elf.PT_INTERP {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP })
 }
 
 // refreshInterval is the time between two attempts to rebuild an initramfs, after a failure.

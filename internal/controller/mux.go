@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // Limits for handshakes in progress. When thousands of nodes connect at once, the others wait.
@@ -105,10 +106,7 @@ func (m *portMux) accept(ctx context.Context, l net.Listener) error {
 			}
 			if temporary(err) {
 				m.logger.Warn("cannot accept a connection", "err", err)
-				select {
-				case <-time.After(100 * time.Millisecond): // out of file descriptors: wait for some to be closed
-				case <-ctx.Done():
-				}
+				_ = retry.Sleep(ctx, 100*time.Millisecond) // out of file descriptors: wait for some to be closed
 				continue
 			}
 			return fmt.Errorf("accept on %s: %w", l.Addr(), err)

@@ -319,9 +319,7 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 	for _, size := range b.blobs {
 		p.BlobBytes += size
 	}
-	for range b.state.Networks() {
-		p.Networks++
-	}
+	p.Networks = len(slices.Collect(b.state.Networks()))
 	now := time.Now()
 	for u := range b.state.Users() {
 		if _, some := u.Unexpired(now); some {

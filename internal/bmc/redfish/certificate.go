@@ -64,8 +64,7 @@ func UntrustedCertificate(ctx context.Context, m bmc.Machine) (string, error) {
 	if err == nil {
 		return "", conn.Close()
 	}
-	var unknown *tls.CertificateVerificationError
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fingerprint(unknown.UnverifiedCertificates[0]), nil
 	}
 	if m.BMC.Certificate != "" || !isHandshakeFailure(err) {
@@ -77,8 +76,7 @@ func UntrustedCertificate(ctx context.Context, m bmc.Machine) (string, error) {
 	if err == nil {
 		return "", conn.Close()
 	}
-	var shown certificateError
-	if errors.As(err, &shown) {
+	if shown, ok := errors.AsType[certificateError](err); ok {
 		return shown.fingerprint, nil
 	}
 	return "", Explain(m, err)

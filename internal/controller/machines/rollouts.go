@@ -139,12 +139,7 @@ func (r *Rollouts) lead(leading context.Context) {
 	every(rolloutInterval, r.Reconcile)
 	every(upkeepInterval, r.Upkeep)
 	due := make(chan struct{}, 1)
-	stepSoon := func() {
-		select {
-		case due <- struct{}{}:
-		default:
-		}
-	}
+	stepSoon := func() { retry.Wake(due) }
 	working.Go(func() { r.watchStarts(leading, stepSoon) })
 	start := func(requests func()) {
 		working.Go(func() {

@@ -4,6 +4,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -112,12 +113,8 @@ func New(c Config) *Manager {
 	if c.Serves == nil {
 		c.Serves = func(fleet.Controller, string) bool { return true }
 	}
-	if c.CollectAfter == 0 {
-		c.CollectAfter = 10 * time.Minute
-	}
-	if c.ScrubAfter == 0 {
-		c.ScrubAfter = time.Minute
-	}
+	c.CollectAfter = cmp.Or(c.CollectAfter, 10*time.Minute)
+	c.ScrubAfter = cmp.Or(c.ScrubAfter, time.Minute)
 	m := &Manager{
 		Config: c, pins: newPins(), origin: newOrigin(c), replications: newReplications(),
 		stallTimeout: fetchStallTimeout, create: (*blob.Temp).Create, retryDelay: repairBackoff.Base, now: time.Now,

@@ -171,13 +171,11 @@ func (m *Manager) repairBlobs(ctx context.Context, roots bool) error {
 				next = at
 			}
 		}
-		timer := time.NewTimer(time.Until(next))
 		select {
 		case <-m.wakeRepair[roots]:
-		case <-timer.C:
+		case <-time.After(time.Until(next)):
 		case <-ctx.Done():
 		}
-		timer.Stop()
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -324,10 +322,7 @@ func (m *Manager) scrub(ctx context.Context) error {
 	runtime.LockOSThread() // the thread ends with this goroutine, and its priority with it
 	setIdleIOPriority()
 	limit := rate.NewLimiter(scrubRate, scrubBurst)
-	for pause := m.ScrubAfter; ; pause = scrubInterval {
-		if retry.Sleep(ctx, pause) != nil {
-			return nil
-		}
+	for pause := m.ScrubAfter; retry.Sleep(ctx, pause) == nil; pause = scrubInterval {
 		for _, b := range blobsIn(m.Store.State()) {
 			err := m.Blobs.Scrub(ctx, b.Digest, limit.WaitN) // which calls reportCorrupt
 			if ctx.Err() != nil {
@@ -338,6 +333,7 @@ func (m *Manager) scrub(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
 }
 
 // setIdleIOPriority gives this thread's reads the lowest priority, if the kernel and the disk support priorities.
