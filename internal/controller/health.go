@@ -2,6 +2,7 @@ package controller
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/mesh"
@@ -26,8 +28,9 @@ import (
 // health reports the status of this controller.
 type health struct {
 	*services
-	started time.Time
-	servers func() serverprobe.Report
+	started    time.Time
+	servers    func() serverprobe.Report
+	neighbours [2]memo.Last[string, int] // for IPv4 and IPv6
 }
 
 // Status returns the status of this controller.
@@ -85,7 +88,7 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 		NoImports:  h.blobStore.CheckSpace(),
 		Images:     h.blobs.Faults(),
 		DNSPorts:   h.dns.Failures(),
-		Neighbours: neighbourTables(state),
+		Neighbours: h.neighbourTables(state),
 		Servers:    h.servers(),
 		Kubernetes: h.kube.Health(),
 	}
@@ -153,11 +156,13 @@ func countAlive(members []mesh.Member) int {
 }
 
 // neighbourTables returns the kernel's tables whose limits can be read. Only the main network namespace has those.
-func neighbourTables(state fleet.State) (tables []problem.NeighbourTable) {
-	for _, t := range []problem.NeighbourTable{{IPv6: false}, {IPv6: true}} {
+func (h *health) neighbourTables(state fleet.State) (tables []problem.NeighbourTable) {
+	for i, t := range []problem.NeighbourTable{{IPv6: false}, {IPv6: true}} {
 		text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(t.Sysctl(3), ".", "/"))
 		if t.Limit, _ = strconv.Atoi(strings.TrimSpace(string(text))); t.Limit > 0 {
-			t.Addresses = countNeighbours(state, ownNetworks(t.IPv6))
+			own := ownNetworks(t.IPv6)
+			key := fmt.Sprint(state.Revision(), own)
+			t.Addresses = h.neighbours[i].Get(key, func() int { return countNeighbours(state, own) })
 			tables = append(tables, t)
 		}
 	}
