@@ -12,14 +12,12 @@ import (
 )
 
 var (
-	GetCluster = Endpoint[None, ClusterView]{
-		route: "GET /v1/cluster", allow: viewers, scoped: true, reads: consistentRead,
-		doc: "The settings of the cluster.",
-	}
-	RotateKeys = Endpoint[KeyRequest, Keys]{
-		route: "POST /v1/cluster/keys", allow: admins, reads: consistentRead, query: []Parameter{whyParam},
-		doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.",
-	}
+	GetCluster = Endpoint[None, ClusterView]{route: "GET /v1/cluster", allow: viewers, scoped: true,
+		reads: consistentRead,
+		doc:   "The settings of the cluster."}
+	RotateKeys = Endpoint[KeyRequest, Keys]{route: "POST /v1/cluster/keys", allow: admins, reads: consistentRead,
+		query: []Parameter{whyParam},
+		doc:   "Replace the CA and the gossip key while the old ones stay valid, or end that."}
 )
 
 // A ClusterHandler serves the settings of the cluster, and rotates its keys.

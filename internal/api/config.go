@@ -19,28 +19,22 @@ import (
 )
 
 var (
-	getConfig = Endpoint[None, Configuration]{
-		route: "GET /v1/config", allow: viewers, reads: consistentRead, query: []Parameter{revisionParam},
-		doc: "The configuration without secrets: the present one, or that of an earlier revision.",
-	}
-	PatchConfig = Endpoint[Patch, Change]{
-		route: "PATCH /v1/config", allow: operators, changes: true, edits: true, query: []Parameter{managerParam},
-		doc: "Create, change, rename or delete the objects of one kind that a selection names, all or none.",
-	}
-	editConfig = Endpoint[fleet.Edit, Change]{
-		route: "POST /v1/config", allow: operators, plans: true, changes: true, edits: true, large: true, limit: MaxEdit,
-		query: []Parameter{pruneParam, overwriteParam},
+	getConfig = Endpoint[None, Configuration]{route: "GET /v1/config", allow: viewers, reads: consistentRead,
+		query: []Parameter{revisionParam},
+		doc:   "The configuration without secrets: the present one, or that of an earlier revision."}
+	PatchConfig = Endpoint[Patch, Change]{route: "PATCH /v1/config", allow: operators, changes: true, edits: true,
+		query: []Parameter{managerParam},
+		doc:   "Create, change, rename or delete the objects of one kind that a selection names, all or none."}
+	editConfig = Endpoint[fleet.Edit, Change]{route: "POST /v1/config", allow: operators, plans: true, changes: true,
+		edits: true, large: true, limit: MaxEdit, query: []Parameter{pruneParam, overwriteParam},
 		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; an empty one " +
-			"is removed. Nodes also keep the fields that Samara wrote.",
-	}
-	RollbackConfig = Endpoint[RollbackRequest, Change]{
-		route: "POST /v1/config/rollback", allow: operators, changes: true, edits: true,
-		doc: "Restore the configuration of a revision.",
-	}
-	DiscoverNodes = Endpoint[fleet.SetDiscoverable, Change]{
-		route: "POST /v1/nodes/discover", allow: operators, changes: true, edits: true,
-		doc: "Let unknown machines claim nodes until a time.",
-	}
+			"is removed. Nodes also keep the fields that Samara wrote."}
+	RollbackConfig = Endpoint[RollbackRequest, Change]{route: "POST /v1/config/rollback", allow: operators, changes: true,
+		edits: true,
+		doc:   "Restore the configuration of a revision."}
+	DiscoverNodes = Endpoint[fleet.SetDiscoverable, Change]{route: "POST /v1/nodes/discover", allow: operators,
+		changes: true, edits: true,
+		doc: "Let unknown machines claim nodes until a time."}
 )
 
 // A ConfigHandler serves the configuration, its changes and its history.

@@ -17,30 +17,21 @@ import (
 )
 
 var (
-	ListControllers = Endpoint[None, []ControllerView]{
-		route: "GET /v1/controllers", allow: viewers, scoped: true,
-		doc: "All controllers, as seen by the one that answers.",
-	}
-	AddToken = Endpoint[TokenRequest, JoinToken]{
-		route: "POST /v1/controllers/tokens", allow: admins, query: []Parameter{whyParam},
-		doc: "Create a token with which one machine can join as a controller.",
-	}
-	JoinController = Endpoint[JoinRequest, JoinAnswer]{
-		route: "POST /v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Join the cluster as a controller, with a token.",
-	}
-	TransferLeadership = Endpoint[TransferRequest, None]{
-		route: "POST /v1/controllers/transfer", allow: admins,
-		doc: "Transfer the leadership to another controller.",
-	}
-	removeController = Endpoint[None, Change]{
-		route: "DELETE /v1/controllers/{controller}", allow: admins, changes: true, query: []Parameter{forceParam},
-		doc: "Remove a controller from the cluster.",
-	}
-	GetBackup = StreamEndpoint{
-		route: "GET /v1/backup", allow: admins, query: []Parameter{BlobsParam},
-		doc: "A backup of the state, with checksums.",
-	}
+	ListControllers = Endpoint[None, []ControllerView]{route: "GET /v1/controllers", allow: viewers, scoped: true,
+		doc: "All controllers, as seen by the one that answers."}
+	AddToken = Endpoint[TokenRequest, JoinToken]{route: "POST /v1/controllers/tokens", allow: admins,
+		query: []Parameter{whyParam},
+		doc:   "Create a token with which one machine can join as a controller."}
+	JoinController = Endpoint[JoinRequest, JoinAnswer]{route: "POST /v1/controllers/join", allow: anyone,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Join the cluster as a controller, with a token."}
+	TransferLeadership = Endpoint[TransferRequest, None]{route: "POST /v1/controllers/transfer", allow: admins,
+		doc: "Transfer the leadership to another controller."}
+	removeController = Endpoint[None, Change]{route: "DELETE /v1/controllers/{controller}", allow: admins, changes: true,
+		query: []Parameter{forceParam},
+		doc:   "Remove a controller from the cluster."}
+	GetBackup = StreamEndpoint{route: "GET /v1/backup", allow: admins, query: []Parameter{BlobsParam},
+		doc: "A backup of the state, with checksums."}
 )
 
 // A ControllerHandler lists and removes controllers.

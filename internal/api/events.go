@@ -19,24 +19,19 @@ import (
 
 // The endpoints of events. Both work without a quorum.
 var (
-	listEvents = Endpoint[None, EventPage]{
-		route: "GET /v1/events", allow: viewers, scoped: true,
+	listEvents = Endpoint[None, EventPage]{route: "GET /v1/events", allow: viewers, scoped: true,
 		query: []Parameter{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam},
 		doc: "Events, the latest first; one page. " +
-			"With after, those that came since that cursor, the earliest first; it waits three seconds for one.",
-	}
-	peerEvents = Endpoint[None, EventPage]{
-		route: "GET /v1/peer/events", allow: controllers, query: []Parameter{AfterParam},
-		doc: "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones.",
-	}
+			"With after, those that came since that cursor, the earliest first; it waits three seconds for one."}
+	peerEvents = Endpoint[None, EventPage]{route: "GET /v1/peer/events", allow: controllers,
+		query: []Parameter{AfterParam},
+		doc:   "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones."}
 	listOffenders = Endpoint[None, offenders.Ranking]{
 		route: "GET /v1/offenders", allow: viewers, query: []Parameter{selectParam},
 		doc: "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
 	}
-	announceSSH = Endpoint[SSHRequest, None]{
-		route: "POST /v1/ssh", allow: viewers, limit: maxNodeList,
-		doc: "Record in the event log that the sender is about to connect to nodes by SSH.",
-	}
+	announceSSH = Endpoint[SSHRequest, None]{route: "POST /v1/ssh", allow: viewers, limit: maxNodeList,
+		doc: "Record in the event log that the sender is about to connect to nodes by SSH."}
 )
 
 // An EventHandler serves the event log.

@@ -10,18 +10,15 @@ import (
 )
 
 var (
-	ExplainNode = Endpoint[None, explain.Explanation]{
-		route: "GET /v1/nodes/{node}/explain", allow: viewers, scoped: true, reads: consistentRead,
-		doc: "How a node would boot now, and what prevents it.",
-	}
-	GetProvenance = Endpoint[None, []fleet.Provenance]{
-		route: "GET /v1/nodes/{node}/why", allow: viewers, scoped: true, reads: consistentRead,
-		doc: "The fields of a node, each with the profile or object that sets it.",
-	}
-	listProvenance = Endpoint[None, []NodeProvenance]{
-		route: "GET /v1/why", allow: viewers, reads: consistentRead, query: []Parameter{limitParam, AfterParam},
-		doc: "The fields of all nodes, each with the profile or object that sets it; one page.",
-	}
+	ExplainNode = Endpoint[None, explain.Explanation]{route: "GET /v1/nodes/{node}/explain", allow: viewers, scoped: true,
+		reads: consistentRead,
+		doc:   "How a node would boot now, and what prevents it."}
+	GetProvenance = Endpoint[None, []fleet.Provenance]{route: "GET /v1/nodes/{node}/why", allow: viewers, scoped: true,
+		reads: consistentRead,
+		doc:   "The fields of a node, each with the profile or object that sets it."}
+	listProvenance = Endpoint[None, []NodeProvenance]{route: "GET /v1/why", allow: viewers, reads: consistentRead,
+		query: []Parameter{limitParam, AfterParam},
+		doc:   "The fields of all nodes, each with the profile or object that sets it; one page."}
 )
 
 // An ExplainHandler serves how nodes would boot, and where their settings come from.

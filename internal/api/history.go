@@ -12,15 +12,12 @@ import (
 )
 
 var (
-	listHistory = Endpoint[None, []HistoryEntry]{
-		route: "GET /v1/config/history", allow: viewers, reads: consistentRead,
+	listHistory = Endpoint[None, []HistoryEntry]{route: "GET /v1/config/history", allow: viewers, reads: consistentRead,
 		query: []Parameter{limitParam, beforeParam, objectParam},
-		doc:   "Changes, the latest first.",
-	}
-	compareRevisions = Endpoint[None, Comparison]{
-		route: "GET /v1/config/diff", allow: viewers, reads: consistentRead, query: []Parameter{fromParam, toParam},
-		doc: "Differences between the configurations of two revisions.",
-	}
+		doc:   "Changes, the latest first."}
+	compareRevisions = Endpoint[None, Comparison]{route: "GET /v1/config/diff", allow: viewers, reads: consistentRead,
+		query: []Parameter{fromParam, toParam},
+		doc:   "Differences between the configurations of two revisions."}
 )
 
 // A HistoryEntry is one change, who made it, and why.

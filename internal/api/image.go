@@ -16,34 +16,22 @@ import (
 )
 
 var (
-	ListImages = Endpoint[None, []ImageView]{
-		route: "GET /v1/images", allow: viewers, reads: consistentRead,
-		doc: "All images, by name, with the nodes that run them or boot them next.",
-	}
-	GetImage = Endpoint[None, ImageView]{
-		route: "GET /v1/images/{image}", allow: viewers, reads: consistentRead,
-		doc: "One image with all its versions, or with the one that NAME:VERSION names.",
-	}
-	getRoot = StreamEndpoint{
-		route: "GET /v1/images/{image}/root", allow: operators, reads: consistentRead,
-		doc: "The root filesystem of an image version, a squashfs.",
-	}
-	PromoteImage = Endpoint[None, Change]{
-		route: "POST /v1/images/{image}/promote", allow: operators, changes: true,
-		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next.",
-	}
-	CopyImage = Endpoint[CopyRequest, Change]{
-		route: "POST /v1/images/{image}/copy", allow: operators, changes: true,
-		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image.",
-	}
-	deleteImage = Endpoint[None, Change]{
-		route: "DELETE /v1/images/{image}", allow: operators, changes: true, query: []Parameter{forceParam},
-		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.",
-	}
-	GetSwarm = Endpoint[None, tracker.SwarmView]{
-		route: "GET /v1/images/{image}/swarm", allow: viewers, reads: consistentRead,
-		doc: "The swarm of an image version.",
-	}
+	ListImages = Endpoint[None, []ImageView]{route: "GET /v1/images", allow: viewers, reads: consistentRead,
+		doc: "All images, by name, with the nodes that run them or boot them next."}
+	GetImage = Endpoint[None, ImageView]{route: "GET /v1/images/{image}", allow: viewers, reads: consistentRead,
+		doc: "One image with all its versions, or with the one that NAME:VERSION names."}
+	getRoot = StreamEndpoint{route: "GET /v1/images/{image}/root", allow: operators, reads: consistentRead,
+		doc: "The root filesystem of an image version, a squashfs."}
+	PromoteImage = Endpoint[None, Change]{route: "POST /v1/images/{image}/promote", allow: operators, changes: true,
+		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next."}
+	CopyImage = Endpoint[CopyRequest, Change]{route: "POST /v1/images/{image}/copy", allow: operators, changes: true,
+		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image."}
+	deleteImage = Endpoint[None, Change]{route: "DELETE /v1/images/{image}", allow: operators, changes: true,
+		query: []Parameter{forceParam},
+		doc:   "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next."}
+	GetSwarm = Endpoint[None, tracker.SwarmView]{route: "GET /v1/images/{image}/swarm", allow: viewers,
+		reads: consistentRead,
+		doc:   "The swarm of an image version."}
 )
 
 // An ImageHandler serves images and their swarms.

@@ -14,12 +14,11 @@ import (
 )
 
 // ImportImage is the endpoint that makes an image version from a tar stream.
-var ImportImage = ProgressEndpoint[ImportRequest, fleet.ImageVersion]{
-	route: "POST /v1/images/{image}/import", allow: operators, limit: unlimited,
+var ImportImage = ProgressEndpoint[ImportRequest, fleet.ImageVersion]{route: "POST /v1/images/{image}/import",
+	allow: operators, limit: unlimited,
 	query: []Parameter{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam},
 	doc: "Make a new version of an image from a tar stream. " +
-		"The answer is lines of JSON; the last has the version or an error.",
-}
+		"The answer is lines of JSON; the last has the version or an error."}
 
 // An ImportRequest asks for a new version of an image. Its body is a tar.
 type ImportRequest struct {

@@ -11,27 +11,18 @@ import (
 
 // The endpoints of the API server of Kubernetes.
 var (
-	GetKubernetes = Endpoint[None, KubernetesView]{
-		route: "GET /v1/kubernetes", allow: viewers, reads: consistentRead,
-		doc: "The API server of Kubernetes without the token, and whether it answers.",
-	}
-	SetKubernetes = Endpoint[KubernetesSettings, Change]{
-		route: "POST /v1/kubernetes", allow: admins, changes: true,
-		doc: "Set the API server of Kubernetes and the token, after a check of the account's rights.",
-	}
-	DeleteKubernetes = Endpoint[None, Change]{
-		route: "DELETE /v1/kubernetes", allow: admins, changes: true,
-		doc: "Delete the API server of Kubernetes and the token.",
-	}
+	GetKubernetes = Endpoint[None, KubernetesView]{route: "GET /v1/kubernetes", allow: viewers, reads: consistentRead,
+		doc: "The API server of Kubernetes without the token, and whether it answers."}
+	SetKubernetes = Endpoint[KubernetesSettings, Change]{route: "POST /v1/kubernetes", allow: admins, changes: true,
+		doc: "Set the API server of Kubernetes and the token, after a check of the account's rights."}
+	DeleteKubernetes = Endpoint[None, Change]{route: "DELETE /v1/kubernetes", allow: admins, changes: true,
+		doc: "Delete the API server of Kubernetes and the token."}
 
-	agentKubelet = Endpoint[fleet.KubeletRequest, fleet.KubeletCredentials]{
-		route: "POST " + fleet.AgentKubeletPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "Obtain the certificate of the node's kubelet, and the configuration of its kubeadm cluster.",
-	}
-	agentWorker = Endpoint[None, fleet.WorkerStatus]{
-		route: "GET " + fleet.AgentWorkerPath, allow: nodes,
-		doc: "Whether the node is Ready in Kubernetes.",
-	}
+	agentKubelet = Endpoint[fleet.KubeletRequest, fleet.KubeletCredentials]{route: "POST " + fleet.AgentKubeletPath,
+		allow: nodes, limit: fleet.MaxAgentRequest,
+		doc: "Obtain the certificate of the node's kubelet, and the configuration of its kubeadm cluster."}
+	agentWorker = Endpoint[None, fleet.WorkerStatus]{route: "GET " + fleet.AgentWorkerPath, allow: nodes,
+		doc: "Whether the node is Ready in Kubernetes."}
 )
 
 // A KubernetesHandler serves the connection to the site's Kubernetes.

@@ -29,10 +29,8 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
-var getMetrics = Endpoint[None, metricsText]{
-	route: "GET " + MetricsPath, allow: viewers,
-	doc: "Metrics for Prometheus.",
-}
+var getMetrics = Endpoint[None, metricsText]{route: "GET " + MetricsPath, allow: viewers,
+	doc: "Metrics for Prometheus."}
 
 // A MetricsHandler answers Prometheus.
 type MetricsHandler struct {

@@ -18,20 +18,14 @@ import (
 )
 
 var (
-	listNodes = Endpoint[None, []NodeView]{
-		route: "GET /v1/nodes", allow: viewers, scoped: true, reads: consistentRead,
+	listNodes = Endpoint[None, []NodeView]{route: "GET /v1/nodes", allow: viewers, scoped: true, reads: consistentRead,
 		query: []Parameter{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
-		doc:   "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios.",
-	}
-	getNode = Endpoint[None, NodeView]{
-		route: "GET /v1/nodes/{node}", allow: viewers, scoped: true, reads: consistentRead,
+		doc:   "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios."}
+	getNode = Endpoint[None, NodeView]{route: "GET /v1/nodes/{node}", allow: viewers, scoped: true, reads: consistentRead,
 		query: []Parameter{resolvedParam},
-		doc:   "One node.",
-	}
-	ListBoots = Endpoint[None, []fleet.Boot]{
-		route: "GET /v1/nodes/{node}/boots", allow: viewers, scoped: true,
-		doc: "The latest boots of a node, newest first.",
-	}
+		doc:   "One node."}
+	ListBoots = Endpoint[None, []fleet.Boot]{route: "GET /v1/nodes/{node}/boots", allow: viewers, scoped: true,
+		doc: "The latest boots of a node, newest first."}
 	listNodeNames = Endpoint[None, NodeNames]{
 		route: "GET /v1/node-names", allow: viewers, scoped: true, reads: consistentRead,
 		doc: "The names of all nodes, racks and groups: a small answer for completion.",
@@ -40,10 +34,8 @@ var (
 		route: "GET /v1/inventory", allow: viewers, reads: consistentRead,
 		doc: "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
 	}
-	ListUnknown = Endpoint[None, []fleet.UnknownMachine]{
-		route: "GET /v1/unknown", allow: viewers,
-		doc: "Machines that tried to boot and are no node, newest first.",
-	}
+	ListUnknown = Endpoint[None, []fleet.UnknownMachine]{route: "GET /v1/unknown", allow: viewers,
+		doc: "Machines that tried to boot and are no node, newest first."}
 )
 
 // A NodeHandler serves nodes and their states.

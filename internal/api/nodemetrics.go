@@ -30,15 +30,12 @@ const nodeExporterPort = 9100
 
 // What Prometheus asks about single nodes. Both routes answer without a leader, and ServeMetrics has them too.
 var (
-	getNodeMetrics = Endpoint[None, metricsText]{
-		route: "GET " + MetricsPath + "/nodes", allow: viewers, query: []Parameter{selectParam},
-		doc: "One series for Prometheus for each node, or for the selected ones.",
-	}
-	listTargets = Endpoint[None, []TargetGroup]{
-		route: "GET /v1/prometheus/targets", allow: viewers,
+	getNodeMetrics = Endpoint[None, metricsText]{route: "GET " + MetricsPath + "/nodes", allow: viewers,
+		query: []Parameter{selectParam},
+		doc:   "One series for Prometheus for each node, or for the selected ones."}
+	listTargets = Endpoint[None, []TargetGroup]{route: "GET /v1/prometheus/targets", allow: viewers,
 		query: []Parameter{selectParam, portParam, networkParam, bmcParam},
-		doc:   "The exporters of all nodes, or of the selected ones, for Prometheus' HTTP service discovery.",
-	}
+		doc:   "The exporters of all nodes, or of the selected ones, for Prometheus' HTTP service discovery."}
 )
 
 // A TargetGroup is one node in the format of https://prometheus.io/docs/prometheus/latest/http_sd/.

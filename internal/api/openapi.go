@@ -10,10 +10,8 @@ import (
 	"github.com/samara-hpc/samara/internal/client"
 )
 
-var getOpenAPI = Endpoint[None, document]{
-	route: "GET /v1/openapi.json", allow: viewers, scoped: true,
-	doc: "This description, in OpenAPI 3.1.",
-}
+var getOpenAPI = Endpoint[None, document]{route: "GET /v1/openapi.json", allow: viewers, scoped: true,
+	doc: "This description, in OpenAPI 3.1."}
 
 // A document describes the routes in OpenAPI 3.1. It is generated from the table of routes and the types of their bodies.
 type document struct {

@@ -124,48 +124,36 @@ var (
 
 // The endpoints of overlays.
 var (
-	ListOverlays = Endpoint[None, []OverlayView]{
-		route: "GET /v1/overlays", allow: planners, reads: consistentRead,
-		doc: "All overlays, by name.",
-	}
-	GetOverlayFile = Endpoint[None, FileContent]{
-		route: "GET /v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
-		query: []Parameter{pathParam, digestParam},
-		doc:   "The content of a file of an overlay.",
-	}
-	ChangeOverlay = Endpoint[OverlayChange, Change]{
-		route: "POST /v1/overlays/{overlay}", allow: operators, changes: true, edits: true, limit: MaxOverlayChange,
-		doc: "Add, replace and delete files of an overlay, all or none.",
-	}
-	ChangeOverlays = Endpoint[OverlaysChange, Change]{
-		route: "POST /v1/overlays", allow: operators, plans: true, changes: true, edits: true, limit: MaxOverlayChange,
-		query: []Parameter{overwriteParam},
-		doc:   "Change several overlays together with nodes, profiles and networks, all or none.",
-	}
-	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{
-		route: "POST /v1/overlays/check", allow: operators, readOnly: true,
-		doc: "Render the overlays of all nodes, and return what fails. The answer is lines of JSON.",
-	}
-	GetNodeFiles = Endpoint[None, fleet.NodeFiles]{
-		route: "GET /v1/nodes/{node}/files", allow: operators, reads: consistentRead,
-		doc: "The files that overlays put into the root of a node at its next boot.",
-	}
-	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{
-		route: "GET /v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
-		doc: "The files of overlays that a running node has.",
-	}
+	ListOverlays = Endpoint[None, []OverlayView]{route: "GET /v1/overlays", allow: planners, reads: consistentRead,
+		doc: "All overlays, by name."}
+	GetOverlayFile = Endpoint[None, FileContent]{route: "GET /v1/overlays/{overlay}/file", allow: operators,
+		reads: consistentRead, query: []Parameter{pathParam, digestParam},
+		doc: "The content of a file of an overlay."}
+	ChangeOverlay = Endpoint[OverlayChange, Change]{route: "POST /v1/overlays/{overlay}", allow: operators, changes: true,
+		edits: true, limit: MaxOverlayChange,
+		doc: "Add, replace and delete files of an overlay, all or none."}
+	ChangeOverlays = Endpoint[OverlaysChange, Change]{route: "POST /v1/overlays", allow: operators, plans: true,
+		changes: true, edits: true, limit: MaxOverlayChange, query: []Parameter{overwriteParam},
+		doc: "Change several overlays together with nodes, profiles and networks, all or none."}
+	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{route: "POST /v1/overlays/check", allow: operators,
+		readOnly: true,
+		doc:      "Render the overlays of all nodes, and return what fails. The answer is lines of JSON."}
+	GetNodeFiles = Endpoint[None, fleet.NodeFiles]{route: "GET /v1/nodes/{node}/files", allow: operators,
+		reads: consistentRead,
+		doc:   "The files that overlays put into the root of a node at its next boot."}
+	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{route: "GET /v1/nodes/{node}/files/applied", allow: operators,
+		reads: consistentRead,
+		doc:   "The files of overlays that a running node has."}
 	RefreshNodes = ProgressEndpoint[RefreshRequest, Refreshed]{
 		route: "POST /v1/refresh", allow: operators, limit: maxNodeList,
 		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON.",
 	}
-	GetHostFiles = Endpoint[None, HostFiles]{
-		route: "GET /v1/hosts", allow: viewers, reads: consistentRead, query: []Parameter{KeysOfParam},
-		doc: "The names and SSH host keys of all nodes.",
-	}
-	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{
-		route: "POST " + fleet.AgentFilesPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "The files that overlays put into the node's root.",
-	}
+	GetHostFiles = Endpoint[None, HostFiles]{route: "GET /v1/hosts", allow: viewers, reads: consistentRead,
+		query: []Parameter{KeysOfParam},
+		doc:   "The names and SSH host keys of all nodes."}
+	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{route: "POST " + fleet.AgentFilesPath, allow: nodes,
+		limit: fleet.MaxAgentRequest,
+		doc:   "The files that overlays put into the node's root."}
 	SetOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
 		route: "POST /v1/cluster/overlay-version", allow: operators, reads: consistentRead, changes: true, edits: true,
 		doc: "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",

@@ -16,10 +16,9 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
-var getOverview = RawEndpoint[OverviewLine]{
-	route: "GET /v1/overview", allow: viewers, scoped: true, query: []Parameter{selectParam},
-	doc: "The whole cluster in brief, and then each second what has changed: lines of JSON. It needs no quorum.",
-}
+var getOverview = RawEndpoint[OverviewLine]{route: "GET /v1/overview", allow: viewers, scoped: true,
+	query: []Parameter{selectParam},
+	doc:   "The whole cluster in brief, and then each second what has changed: lines of JSON. It needs no quorum."}
 
 // An OverviewHandler serves the dashboard's overview and its table of nodes. All clients share the latest snapshot,
 // so their cost grows with the number of nodes, and hardly with the number of clients.

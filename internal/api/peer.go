@@ -20,38 +20,28 @@ import (
 )
 
 var (
-	PeerHeartbeat = Endpoint[None, Heartbeat]{
-		route: "GET /v1/peer/heartbeat", allow: controllers,
-		doc: "Heartbeat: status of a controller.",
-	}
-	PeerPropose = Endpoint[Bytes, Committed]{
-		route: "POST /v1/peer/propose", allow: controllers, limit: fleet.MaxCompressed,
-		doc: "Commit an encoded entry, as the leader.",
-	}
-	PeerReadIndex = Endpoint[ReadRequest, Committed]{
-		route: "POST /v1/peer/read", allow: controllers, limit: fleet.MaxAgentRequest,
-		doc: "The read index: the revision that a replica must have applied.",
-	}
-	PeerTransfer = Endpoint[TransferRequest, None]{
-		route: "POST /v1/peer/transfer", allow: controllers, limit: fleet.MaxAgentRequest,
-		doc: "Transfer the leadership from this controller to another.",
-	}
-	PeerObserved = Endpoint[None, Observations]{
-		route: "GET /v1/peer/observed", allow: controllers, query: []Parameter{AfterParam, HearsParam},
-		doc: "Observations of machines that boot; waits for new ones.",
-	}
-	PeerRemembered = Endpoint[None, Remembered]{
-		route: "GET /v1/peer/remembered", allow: controllers, query: []Parameter{AfterParam, HearsParam},
-		doc: "All that a controller knows of boots; one page.",
-	}
-	PeerPull = ProgressEndpoint[replication.PullRequest, None]{
-		route: "POST /v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
-		doc: "Fetch blobs from another controller. The answer is lines of JSON.",
-	}
-	PeerBlob = StreamEndpoint{
-		route: "GET /v1/peer/blob/{digest}", allow: controllers,
-		doc: "One blob.",
-	}
+	PeerHeartbeat = Endpoint[None, Heartbeat]{route: "GET /v1/peer/heartbeat", allow: controllers,
+		doc: "Heartbeat: status of a controller."}
+	PeerPropose = Endpoint[Bytes, Committed]{route: "POST /v1/peer/propose", allow: controllers,
+		limit: fleet.MaxCompressed,
+		doc:   "Commit an encoded entry, as the leader."}
+	PeerReadIndex = Endpoint[ReadRequest, Committed]{route: "POST /v1/peer/read", allow: controllers,
+		limit: fleet.MaxAgentRequest,
+		doc:   "The read index: the revision that a replica must have applied."}
+	PeerTransfer = Endpoint[TransferRequest, None]{route: "POST /v1/peer/transfer", allow: controllers,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Transfer the leadership from this controller to another."}
+	PeerObserved = Endpoint[None, Observations]{route: "GET /v1/peer/observed", allow: controllers,
+		query: []Parameter{AfterParam, HearsParam},
+		doc:   "Observations of machines that boot; waits for new ones."}
+	PeerRemembered = Endpoint[None, Remembered]{route: "GET /v1/peer/remembered", allow: controllers,
+		query: []Parameter{AfterParam, HearsParam},
+		doc:   "All that a controller knows of boots; one page."}
+	PeerPull = ProgressEndpoint[replication.PullRequest, None]{route: "POST /v1/peer/pull", allow: controllers,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Fetch blobs from another controller. The answer is lines of JSON."}
+	PeerBlob = StreamEndpoint{route: "GET /v1/peer/blob/{digest}", allow: controllers,
+		doc: "One blob."}
 )
 
 // A Heartbeat is a controller's answer to a heartbeat.

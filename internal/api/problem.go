@@ -24,23 +24,16 @@ var (
 )
 
 var (
-	listProblems = Endpoint[None, []Problem]{
-		route: "GET /v1/problems", allow: viewers, scoped: true, query: []Parameter{codeParam, silencedParam},
-		doc: "The problems of the status, critical ones first.",
-	}
-	ListSilences = Endpoint[None, []fleet.Silence]{
-		route: "GET /v1/silences", allow: viewers, reads: consistentRead,
-		doc: "The silences of problems that have not expired.",
-	}
-	AddSilence = Endpoint[SilenceRequest, SilenceChange]{
-		route: "POST /v1/silences", allow: operators, changes: true,
-		doc: "Hide one kind of problem for a time.",
-	}
-	endSilence = Endpoint[None, SilenceChange]{
-		route: "DELETE /v1/silences/{code}", allow: operators, changes: true,
+	listProblems = Endpoint[None, []Problem]{route: "GET /v1/problems", allow: viewers, scoped: true,
+		query: []Parameter{codeParam, silencedParam},
+		doc:   "The problems of the status, critical ones first."}
+	ListSilences = Endpoint[None, []fleet.Silence]{route: "GET /v1/silences", allow: viewers, reads: consistentRead,
+		doc: "The silences of problems that have not expired."}
+	AddSilence = Endpoint[SilenceRequest, SilenceChange]{route: "POST /v1/silences", allow: operators, changes: true,
+		doc: "Hide one kind of problem for a time."}
+	endSilence = Endpoint[None, SilenceChange]{route: "DELETE /v1/silences/{code}", allow: operators, changes: true,
 		query: []Parameter{selectParam, subjectParam},
-		doc:   "End the silences of one kind of problem: for the selected nodes, or all.",
-	}
+		doc:   "End the silences of one kind of problem: for the selected nodes, or all."}
 )
 
 // A ProblemHandler serves problems and their silences.

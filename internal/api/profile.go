@@ -13,22 +13,15 @@ import (
 )
 
 var (
-	ListProfiles = Endpoint[None, []ProfileView]{
-		route: "GET /v1/profiles", allow: viewers, reads: consistentRead,
-		doc: "All profiles, by name.",
-	}
-	GetProfile = Endpoint[None, ProfileView]{
-		route: "GET /v1/profiles/{profile}", allow: viewers, reads: consistentRead,
-		doc: "One profile.",
-	}
-	ListNetworks = Endpoint[None, []fleet.Network]{
-		route: "GET /v1/networks", allow: planners, scoped: true, reads: consistentRead,
-		doc: "All networks, by name.",
-	}
-	GetNetwork = Endpoint[None, fleet.Network]{
-		route: "GET /v1/networks/{network}", allow: viewers, reads: consistentRead,
-		doc: "One network.",
-	}
+	ListProfiles = Endpoint[None, []ProfileView]{route: "GET /v1/profiles", allow: viewers, reads: consistentRead,
+		doc: "All profiles, by name."}
+	GetProfile = Endpoint[None, ProfileView]{route: "GET /v1/profiles/{profile}", allow: viewers, reads: consistentRead,
+		doc: "One profile."}
+	ListNetworks = Endpoint[None, []fleet.Network]{route: "GET /v1/networks", allow: planners, scoped: true,
+		reads: consistentRead,
+		doc:   "All networks, by name."}
+	GetNetwork = Endpoint[None, fleet.Network]{route: "GET /v1/networks/{network}", allow: viewers, reads: consistentRead,
+		doc: "One network."}
 	getForm = Endpoint[None, form.Form]{
 		route: "GET /v1/config/forms/{kind}", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "The fields of a node, profile or network, with the values of the selected nodes or of the named object. " +

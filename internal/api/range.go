@@ -20,10 +20,8 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
-var agentBlob = RawEndpoint[Stream]{
-	route: "GET " + fleet.AgentBlobPath + "{digest}", allow: nodes,
-	doc: "A range of an image's root.",
-}
+var agentBlob = RawEndpoint[Stream]{route: "GET " + fleet.AgentBlobPath + "{digest}", allow: nodes,
+	doc: "A range of an image's root."}
 
 // A RangeHandler sends ranges of images to nodes that get nothing from the swarm.
 type RangeHandler struct {

@@ -17,30 +17,24 @@ import (
 )
 
 var (
-	ListRollouts = Endpoint[None, []RolloutView]{
-		route: "GET /v1/rollouts", allow: viewers, scoped: true, reads: consistentRead,
-		doc: "All rollouts, the latest first.",
-	}
-	StartRollout = Endpoint[rollout.RolloutRequest, RolloutView]{
-		route: "POST /v1/rollouts", allow: operators, changes: true,
-		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves.",
-	}
-	SetRollout = Endpoint[RolloutChange, RolloutView]{
-		route: "POST /v1/rollouts/{rollout}", allow: technicians, scoped: true, changes: true,
-		doc: "Pause, resume or abort a rollout or an operation. An abort returns the nodes that never ran its target.",
-	}
+	ListRollouts = Endpoint[None, []RolloutView]{route: "GET /v1/rollouts", allow: viewers, scoped: true,
+		reads: consistentRead,
+		doc:   "All rollouts, the latest first."}
+	StartRollout = Endpoint[rollout.RolloutRequest, RolloutView]{route: "POST /v1/rollouts", allow: operators,
+		changes: true,
+		doc:     "Move nodes to an image version or a revision in waves. A dry run returns the waves."}
+	SetRollout = Endpoint[RolloutChange, RolloutView]{route: "POST /v1/rollouts/{rollout}", allow: technicians,
+		scoped: true, changes: true,
+		doc: "Pause, resume or abort a rollout or an operation. An abort returns the nodes that never ran its target."}
 	PromoteRollout = Endpoint[None, Change]{
 		route: "POST /v1/rollouts/{rollout}/promote", allow: operators, changes: true,
 		doc: "Make the image of a rollout that is done the current version, and remove the pins of its nodes.",
 	}
-	ReportRollout = Endpoint[None, rollout.RolloutReport]{
-		route: "GET /v1/rollouts/{rollout}/report", allow: viewers, scoped: true, reads: consistentRead,
-		doc: "A rollout or an operation, and the boots of its nodes.",
-	}
-	HoldNodes = Endpoint[HoldRequest, fleet.HoldNodes]{
-		route: "POST /v1/nodes/hold", allow: operators, changes: true,
-		doc: "Hold nodes at the present configuration until a rollout moves them, or end that.",
-	}
+	ReportRollout = Endpoint[None, rollout.RolloutReport]{route: "GET /v1/rollouts/{rollout}/report", allow: viewers,
+		scoped: true, reads: consistentRead,
+		doc: "A rollout or an operation, and the boots of its nodes."}
+	HoldNodes = Endpoint[HoldRequest, fleet.HoldNodes]{route: "POST /v1/nodes/hold", allow: operators, changes: true,
+		doc: "Hold nodes at the present configuration until a rollout moves them, or end that."}
 )
 
 // A RolloutHandler serves rollouts, holds and prefetches. It also pauses, resumes and aborts other operations.

@@ -63,18 +63,13 @@ var (
 		query: []Parameter{pathParam},
 		doc:   "Remove the previous content of a secret file.",
 	}
-	ListSecrets = Endpoint[None, []SecretFile]{
-		route: "GET /v1/secrets", allow: viewers, reads: consistentRead,
-		doc: "The paths of all secret files.",
-	}
-	SetSecret = Endpoint[SecretContent, Change]{
-		route: "POST /v1/secrets", allow: operators, changes: true, edits: true,
-		doc: "Add or replace a secret file.",
-	}
-	DeleteSecret = Endpoint[None, Change]{
-		route: "DELETE /v1/secrets", allow: operators, changes: true, edits: true, query: []Parameter{pathParam},
-		doc: "Delete a secret file.",
-	}
+	ListSecrets = Endpoint[None, []SecretFile]{route: "GET /v1/secrets", allow: viewers, reads: consistentRead,
+		doc: "The paths of all secret files."}
+	SetSecret = Endpoint[SecretContent, Change]{route: "POST /v1/secrets", allow: operators, changes: true, edits: true,
+		doc: "Add or replace a secret file."}
+	DeleteSecret = Endpoint[None, Change]{route: "DELETE /v1/secrets", allow: operators, changes: true, edits: true,
+		query: []Parameter{pathParam},
+		doc:   "Delete a secret file."}
 )
 
 // A SecretHandler serves the previous contents of secret files. The controller answers the other routes of secrets.

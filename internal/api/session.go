@@ -19,22 +19,15 @@ import (
 
 // The endpoints of browsers' sessions. All work without a quorum.
 var (
-	AddLink = Endpoint[LinkRequest, Link]{
-		route: "POST /v1/session/links", allow: viewers, scoped: true, limit: fleet.MaxAgentRequest,
-		doc: "Create a link that logs one browser in to this controller's dashboard.",
-	}
-	logIn = Endpoint[LoginRequest, Login]{
-		route: "POST /v1/session", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Exchange the ticket of a link for a bearer token of the dashboard's port.",
-	}
-	getSession = Endpoint[None, SessionView]{
-		route: "GET /v1/session", allow: viewers, scoped: true,
-		doc: "The session of a bearer token, with links that continue it at the other controllers.",
-	}
-	logOut = Endpoint[None, None]{
-		route: "DELETE /v1/session", allow: planners, scoped: true,
-		doc: "End the session of a bearer token, or the login of a certificate, at all controllers.",
-	}
+	AddLink = Endpoint[LinkRequest, Link]{route: "POST /v1/session/links", allow: viewers, scoped: true,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Create a link that logs one browser in to this controller's dashboard."}
+	logIn = Endpoint[LoginRequest, Login]{route: "POST /v1/session", allow: anyone, limit: fleet.MaxAgentRequest,
+		doc: "Exchange the ticket of a link for a bearer token of the dashboard's port."}
+	getSession = Endpoint[None, SessionView]{route: "GET /v1/session", allow: viewers, scoped: true,
+		doc: "The session of a bearer token, with links that continue it at the other controllers."}
+	logOut = Endpoint[None, None]{route: "DELETE /v1/session", allow: planners, scoped: true,
+		doc: "End the session of a bearer token, or the login of a certificate, at all controllers."}
 )
 
 // A SessionHandler logs browsers in by links, and ends sessions.

@@ -16,30 +16,18 @@ import (
 
 // The endpoints of the settings of single sign-on.
 var (
-	GetSSO = Endpoint[None, SSOView]{
-		route: "GET /v1/sso", allow: viewers, reads: consistentRead,
-		doc: "The provider of single sign-on without its secret, and the roles of its groups.",
-	}
-	SetSSO = Endpoint[SSOSettings, Change]{
-		route: "POST /v1/sso", allow: admins, changes: true,
-		doc: "Set the OpenID Connect provider, after a check of its discovery document.",
-	}
-	DeleteSSO = Endpoint[None, Change]{
-		route: "DELETE /v1/sso", allow: admins, changes: true,
-		doc: "Delete the provider and the roles of its groups, which ends all logins.",
-	}
-	RevokeSSO = Endpoint[None, Change]{
-		route: "POST /v1/sso/revoke", allow: admins, changes: true,
-		doc: "End all logins by single sign-on.",
-	}
-	MapGroup = Endpoint[fleet.SSOGroup, Change]{
-		route: "POST /v1/sso/groups", allow: admins, changes: true,
-		doc: "Give a role to a group of the provider, in place of the one that it has.",
-	}
-	UnmapGroup = Endpoint[None, Change]{
-		route: "DELETE /v1/sso/groups/{group}", allow: admins, changes: true,
-		doc: "Take the role of a group away, also from those who are logged in.",
-	}
+	GetSSO = Endpoint[None, SSOView]{route: "GET /v1/sso", allow: viewers, reads: consistentRead,
+		doc: "The provider of single sign-on without its secret, and the roles of its groups."}
+	SetSSO = Endpoint[SSOSettings, Change]{route: "POST /v1/sso", allow: admins, changes: true,
+		doc: "Set the OpenID Connect provider, after a check of its discovery document."}
+	DeleteSSO = Endpoint[None, Change]{route: "DELETE /v1/sso", allow: admins, changes: true,
+		doc: "Delete the provider and the roles of its groups, which ends all logins."}
+	RevokeSSO = Endpoint[None, Change]{route: "POST /v1/sso/revoke", allow: admins, changes: true,
+		doc: "End all logins by single sign-on."}
+	MapGroup = Endpoint[fleet.SSOGroup, Change]{route: "POST /v1/sso/groups", allow: admins, changes: true,
+		doc: "Give a role to a group of the provider, in place of the one that it has."}
+	UnmapGroup = Endpoint[None, Change]{route: "DELETE /v1/sso/groups/{group}", allow: admins, changes: true,
+		doc: "Take the role of a group away, also from those who are logged in."}
 )
 
 // An SSOHandler serves the settings of single sign-on.

@@ -18,26 +18,20 @@ import (
 
 // The endpoints of logins by single sign-on. All work without a quorum.
 var (
-	getLoginOffer = Endpoint[None, LoginOffer]{
-		route: "GET /v1/login", allow: anyone,
-		doc: "Whether people can log in by single sign-on.",
-	}
-	beginBrowserLogin = Endpoint[BrowserLoginRequest, sso.Challenge]{
-		route: "POST /v1/login/browser", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Begin the login of a browser at the provider.",
-	}
-	finishBrowserLogin = Endpoint[BrowserReturn, Login]{
-		route: "POST /v1/login/browser/finish", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Exchange the provider's code for a bearer token of the dashboard's port.",
-	}
-	beginDeviceLogin = Endpoint[DeviceLoginRequest, sso.Challenge]{
-		route: "POST /v1/login/device", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Begin a login by the provider's device flow, for a certificate request.",
-	}
-	finishDeviceLogin = Endpoint[DevicePoll, DeviceLogin]{
-		route: "POST /v1/login/device/finish", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Ask whether the person has logged in, and if so, get the certificate.",
-	}
+	getLoginOffer = Endpoint[None, LoginOffer]{route: "GET /v1/login", allow: anyone,
+		doc: "Whether people can log in by single sign-on."}
+	beginBrowserLogin = Endpoint[BrowserLoginRequest, sso.Challenge]{route: "POST /v1/login/browser", allow: anyone,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Begin the login of a browser at the provider."}
+	finishBrowserLogin = Endpoint[BrowserReturn, Login]{route: "POST /v1/login/browser/finish", allow: anyone,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Exchange the provider's code for a bearer token of the dashboard's port."}
+	beginDeviceLogin = Endpoint[DeviceLoginRequest, sso.Challenge]{route: "POST /v1/login/device", allow: anyone,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Begin a login by the provider's device flow, for a certificate request."}
+	finishDeviceLogin = Endpoint[DevicePoll, DeviceLogin]{route: "POST /v1/login/device/finish", allow: anyone,
+		limit: fleet.MaxAgentRequest,
+		doc:   "Ask whether the person has logged in, and if so, get the certificate."}
 )
 
 // A LoginHandler logs people in by single sign-on.

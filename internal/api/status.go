@@ -16,15 +16,11 @@ import (
 )
 
 var (
-	getStatus = Endpoint[None, Status]{
-		route: "GET /v1/status", allow: viewers, scoped: true,
-		doc: "Status of the controller that answers, and of the cluster as it sees it.",
-	}
-	GetActivity = Endpoint[None, Activity]{
-		route: "GET /v1/activity", allow: viewers, scoped: true,
+	getStatus = Endpoint[None, Status]{route: "GET /v1/status", allow: viewers, scoped: true,
+		doc: "Status of the controller that answers, and of the cluster as it sees it."}
+	GetActivity = Endpoint[None, Activity]{route: "GET /v1/activity", allow: viewers, scoped: true,
 		doc: "The status, the rollouts that have not ended, and the largest downloads, all of one revision. " +
-			"It needs no quorum.",
-	}
+			"It needs no quorum."}
 )
 
 // A StatusHandler serves the status and the activity of the cluster.

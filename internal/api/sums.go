@@ -12,26 +12,18 @@ import (
 )
 
 var (
-	peerSums = StreamEndpoint{
-		route: "GET /v1/peer/sums/{digest}", allow: controllers, query: []Parameter{preferParam},
-		doc: "The sums of the pieces of a root.",
-	}
-	agentSums = StreamEndpoint{
-		route: "GET " + fleet.AgentSumsPath + "{digest}", allow: nodes, query: []Parameter{preferParam},
-		doc: "The sums of the pieces of an image's root; 404 until they are ready.",
-	}
-	peerRootSums = StreamEndpoint{
-		route: "GET /v1/peer/checksums/{digest}", allow: controllers,
-		doc: "All checksums that the controller keeps beside a root.",
-	}
-	peerMap = StreamEndpoint{
-		route: "GET /v1/peer/map/{digest}", allow: controllers, query: []Parameter{fromParam},
-		doc: "Which bytes of a root are also in another one.",
-	}
-	agentMap = StreamEndpoint{
-		route: "GET " + fleet.AgentMapPath + "{digest}", allow: nodes, query: []Parameter{fromParam},
-		doc: "Which bytes of an image's root are also in another one; 404 if unknown.",
-	}
+	peerSums = StreamEndpoint{route: "GET /v1/peer/sums/{digest}", allow: controllers, query: []Parameter{preferParam},
+		doc: "The sums of the pieces of a root."}
+	agentSums = StreamEndpoint{route: "GET " + fleet.AgentSumsPath + "{digest}", allow: nodes,
+		query: []Parameter{preferParam},
+		doc:   "The sums of the pieces of an image's root; 404 until they are ready."}
+	peerRootSums = StreamEndpoint{route: "GET /v1/peer/checksums/{digest}", allow: controllers,
+		doc: "All checksums that the controller keeps beside a root."}
+	peerMap = StreamEndpoint{route: "GET /v1/peer/map/{digest}", allow: controllers, query: []Parameter{fromParam},
+		doc: "Which bytes of a root are also in another one."}
+	agentMap = StreamEndpoint{route: "GET " + fleet.AgentMapPath + "{digest}", allow: nodes,
+		query: []Parameter{fromParam},
+		doc:   "Which bytes of an image's root are also in another one; 404 if unknown."}
 )
 
 // A SumsHandler sends the checksums of roots. Each function returns nil at once if this controller has none yet.

@@ -13,22 +13,17 @@ import (
 )
 
 var (
-	ListUsers = Endpoint[None, []fleet.User]{
-		route: "GET /v1/users", allow: viewers, reads: consistentRead,
-		doc: "Remote users with valid certificates, by name.",
-	}
-	AddUser = Endpoint[UserRequest, UserCertificate]{
-		route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest, query: []Parameter{whyParam},
-		doc: "Issue a certificate for a user, from a certificate request.",
-	}
+	ListUsers = Endpoint[None, []fleet.User]{route: "GET /v1/users", allow: viewers, reads: consistentRead,
+		doc: "Remote users with valid certificates, by name."}
+	AddUser = Endpoint[UserRequest, UserCertificate]{route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest,
+		query: []Parameter{whyParam},
+		doc:   "Issue a certificate for a user, from a certificate request."}
 	SetUserNodes = Endpoint[UserNodes, Change]{
 		route: "POST /v1/users/{user}/nodes", allow: admins, changes: true,
 		doc: "Change the nodes of a technician.",
 	}
-	DeleteUser = Endpoint[None, Change]{
-		route: "DELETE /v1/users/{user}", allow: admins, changes: true,
-		doc: "Revoke all certificates of a user.",
-	}
+	DeleteUser = Endpoint[None, Change]{route: "DELETE /v1/users/{user}", allow: admins, changes: true,
+		doc: "Revoke all certificates of a user."}
 )
 
 // A UserHandler serves users and their certificates.

@@ -18,10 +18,8 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-var getWatch = RawEndpoint[WatchLine]{
-	route: "GET /v1/watch", allow: viewers, query: []Parameter{AfterParam},
-	doc: "Watch changes: lines of JSON, or server-sent events if Accept names them.",
-}
+var getWatch = RawEndpoint[WatchLine]{route: "GET /v1/watch", allow: viewers, query: []Parameter{AfterParam},
+	doc: "Watch changes: lines of JSON, or server-sent events if Accept names them."}
 
 // A WatchHandler sends the changes of the configuration as they happen.
 type WatchHandler struct {

@@ -11,22 +11,14 @@ import (
 )
 
 var (
-	ListWebhooks = Endpoint[None, []WebhookView]{
-		route: "GET /v1/webhooks", allow: viewers, reads: consistentRead,
-		doc: "The webhooks by name, with how far their messages are.",
-	}
-	AddWebhook = Endpoint[WebhookRequest, Change]{
-		route: "POST /v1/webhooks", allow: admins, changes: true,
-		doc: "Add or replace a webhook, which is notified when problems begin and end.",
-	}
-	DeleteWebhook = Endpoint[None, Change]{
-		route: "DELETE /v1/webhooks/{webhook}", allow: admins, changes: true,
-		doc: "Delete a webhook, and the messages that wait for it.",
-	}
-	testWebhook = Endpoint[None, WebhookTest]{
-		route: "POST /v1/webhooks/{webhook}/test", allow: admins,
-		doc: "Send a test message from the controller that answers, once.",
-	}
+	ListWebhooks = Endpoint[None, []WebhookView]{route: "GET /v1/webhooks", allow: viewers, reads: consistentRead,
+		doc: "The webhooks by name, with how far their messages are."}
+	AddWebhook = Endpoint[WebhookRequest, Change]{route: "POST /v1/webhooks", allow: admins, changes: true,
+		doc: "Add or replace a webhook, which is notified when problems begin and end."}
+	DeleteWebhook = Endpoint[None, Change]{route: "DELETE /v1/webhooks/{webhook}", allow: admins, changes: true,
+		doc: "Delete a webhook, and the messages that wait for it."}
+	testWebhook = Endpoint[None, WebhookTest]{route: "POST /v1/webhooks/{webhook}/test", allow: admins,
+		doc: "Send a test message from the controller that answers, once."}
 )
 
 // A WebhookHandler serves webhooks.

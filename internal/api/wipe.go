@@ -11,18 +11,15 @@ import (
 )
 
 var (
-	listWipes = Endpoint[None, []wipestatus.WipeStatus]{
-		route: "GET /v1/wipes", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
-		doc: "The last wipe of each node that has one, by node.",
-	}
-	OrderWipe = Endpoint[WipeRequest, WipeChange]{
-		route: "POST /v1/wipes", allow: admins, changes: true, limit: 2 * maxNodeList,
-		doc: "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks.",
-	}
-	CancelWipe = Endpoint[WipeRequest, WipeChange]{
-		route: "POST /v1/wipes/cancel", allow: admins, changes: true, limit: maxNodeList,
-		doc: "End the wipes of nodes that are pending or have failed.",
-	}
+	listWipes = Endpoint[None, []wipestatus.WipeStatus]{route: "GET /v1/wipes", allow: viewers, reads: consistentRead,
+		query: []Parameter{selectParam},
+		doc:   "The last wipe of each node that has one, by node."}
+	OrderWipe = Endpoint[WipeRequest, WipeChange]{route: "POST /v1/wipes", allow: admins, changes: true,
+		limit: 2 * maxNodeList,
+		doc:   "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks."}
+	CancelWipe = Endpoint[WipeRequest, WipeChange]{route: "POST /v1/wipes/cancel", allow: admins, changes: true,
+		limit: maxNodeList,
+		doc:   "End the wipes of nodes that are pending or have failed."}
 )
 
 // A WipeHandler orders and cancels the erasure of disks.
