@@ -157,7 +157,7 @@ func formatGrant(g fleet.Grant) string {
 func (a *app) runDeviceFlow(cmd *cobra.Command, c *api.Client, csr []byte) (login api.DeviceLogin, err error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 	defer cancel()
-	challenge, err := c.BeginLogin(ctx, csr)
+	challenge, err := api.BeginDeviceLogin.Call(ctx, c, api.DeviceLoginRequest{CSR: csr})
 	if errors.Is(err, fleet.ErrNotTrusted) && !errors.Is(err, fleet.ErrNoAnswer) {
 		return login, errors.New("this controller's release has no single sign-on; ask an admin to upgrade it")
 	} else if err != nil {
@@ -181,7 +181,7 @@ func (a *app) pollLogin(ctx context.Context, c *api.Client, challenge sso.Challe
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	login, err := c.PollLogin(ctx, challenge)
+	login, err := api.FinishDeviceLogin.Call(ctx, c, api.DevicePoll{Pending: challenge.Pending})
 	if errors.Is(err, fleet.ErrBusy) || errors.Is(err, fleet.ErrUncertain) { // the next attempt shows the outcome
 		c.Rotate()
 		return login, nil

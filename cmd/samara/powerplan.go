@@ -54,7 +54,7 @@ func (a *app) checkPower(
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	plan, err := c.PlanPower(ctx, q)
+	plan, err := api.PlanPower.Call(ctx, c, q)
 	if err == nil || errors.Is(err, fleet.ErrNotFound) { // a controller of an earlier release has no budgets
 		return plan, nil
 	}

@@ -159,7 +159,7 @@ the receiver. Any controller may have to send notifications, so run it on each.`
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, webhookNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		test, err := c.TestWebhook(ctx, args[0])
+		test, err := api.TestWebhook.Call(ctx, c, api.None{}, args[0])
 		if test.Error != "" {
 			err = fmt.Errorf("controller %s cannot deliver to webhook %s: %s", test.Controller, args[0], test.Error)
 		}

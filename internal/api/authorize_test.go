@@ -139,7 +139,7 @@ func TestSelectionOfALimitedTechnician(t *testing.T) {
 		"stor1,&rack!=none": "forbidden",
 		"no-such":           "forbidden",
 	} {
-		plan, err := tim.PlanPower(t.Context(), PowerPlanRequest{Select: text, Action: "off"})
+		plan, err := PlanPower.Call(t.Context(), tim, PowerPlanRequest{Select: text, Action: "off"})
 		var got []string
 		for _, n := range plan.Nodes {
 			got = append(got, n.Node)

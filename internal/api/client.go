@@ -77,6 +77,12 @@ func (e Endpoint[Req, Res]) Query(ctx context.Context, c *Client, query url.Valu
 	return answer, err
 }
 
+// Call sends a request that is no change of the state, and so has neither an id nor options.
+func (e Endpoint[Req, Res]) Call(ctx context.Context, c *Client, body Req, path ...string) (answer Res, err error) {
+	err = c.Call(ctx, newRequest(e, body, nil, path...), &answer)
+	return answer, err
+}
+
 // params are the values of query parameters.
 type params map[Parameter]any
 

@@ -141,7 +141,6 @@ func rollbackDisksWarning(state fleet.State, rev fleet.Revision) []string {
 	return []string{fmt.Sprintf("disks stay off: at revision %d they were on; samara disks enable", rev)}
 }
 
-// lossesParam asks for NodeDisks.Losses alone.
 var lossesParam = flagParameter("losses", "answer only with the data that the next boots destroy")
 
 // BootLosses returns warnings about the data that the next real boots of the selected nodes destroy.

@@ -38,7 +38,6 @@ func (h HardwareHandler) fillHardware(ctx context.Context, r *Request, body Hard
 	return done, err
 }
 
-// detailParam names a field of an inventory.View that is set on request. It may be repeated.
 var detailParam = textParameter("detail", "what to add for each machine; may be repeated",
 	DetailParts, DetailSettings, DetailDifferences)
 

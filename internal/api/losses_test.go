@@ -41,6 +41,6 @@ func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
 	propose(t, rig.memory, fleet.HoldNodes{Names: []string{"n1"}})
 	losses, err := c.BootLosses(ctx, "n1")
 	check("a reboot without the hold", losses, err, true)
-	plan, err := planPower.Send(ctx, c, PowerPlanRequest{"n1", PowerReboot}, ChangeOptions{})
+	plan, err := PlanPower.Send(ctx, c, PowerPlanRequest{"n1", PowerReboot}, ChangeOptions{})
 	check("its preview", plan.Warnings, err, true)
 }

@@ -14,7 +14,6 @@ import (
 
 // Operations are paused, resumed, aborted and reported by the routes of rollouts.
 
-// nameParam selects one operation.
 var nameParam = textParameter("name", "only the operation with this name")
 
 var (

@@ -59,8 +59,8 @@ type PowerPlanRequest struct {
 	Action power.Action `json:"action"` // also PowerReboot
 }
 
-var planPower = Endpoint[PowerPlanRequest, powerplan.PowerPlan]{
-	route: "POST /v1/power/plan", allow: viewers, scoped: true, limit: maxNodeList,
+var PlanPower = Endpoint[PowerPlanRequest, powerplan.PowerPlan]{
+	route: "POST /v1/power/plan", allow: viewers, scoped: true, readOnly: true, limit: maxNodeList,
 	doc: "Preview a power action: its nodes, warnings, question and command. Nothing is sent to a BMC.",
 }
 
@@ -70,7 +70,7 @@ type PowerPlanHandler struct {
 }
 
 // Routes implements Handler.
-func (h PowerPlanHandler) Routes() []Route { return []Route{planPower.Bind(h.planPower)} }
+func (h PowerPlanHandler) Routes() []Route { return []Route{PlanPower.Bind(h.planPower)} }
 
 // planPower reads this controller's replica, since power actions work without a quorum.
 func (h PowerPlanHandler) planPower(ctx context.Context, r *Request, q PowerPlanRequest) (powerplan.PowerPlan, error) {
@@ -103,14 +103,6 @@ func (h PowerPlanHandler) planPower(ctx context.Context, r *Request, q PowerPlan
 		plan.LeftOut = append(plan.LeftOut, power.Result{Node: node, Warning: spared.LeftOut[node]})
 	}
 	return plan, nil
-}
-
-// PlanPower returns the preview of a power action.
-func (c *Client) PlanPower(ctx context.Context, r PowerPlanRequest) (plan powerplan.PowerPlan, err error) {
-	request := newRequest(planPower, r, nil)
-	request.ReadOnly = true
-	err = c.Call(ctx, request, &plan)
-	return plan, err
 }
 
 // A PowerCheckRequest asks what the BMCs of nodes offer.

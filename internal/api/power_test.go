@@ -17,7 +17,7 @@ func TestAViewerPreviewsPowerActions(t *testing.T) {
 		power.Off:   "off g4 (1 node) true samara power off 'g[4]'",
 		PowerReboot: "reboot g4 (1 node) true samara reboot 'g[4]'",
 	} {
-		plan, err := planPower.Send(t.Context(), c, PowerPlanRequest{"g[4]", action}, ChangeOptions{})
+		plan, err := PlanPower.Send(t.Context(), c, PowerPlanRequest{"g[4]", action}, ChangeOptions{})
 		if got := fmt.Sprintf("%s %v %s", plan.Question, plan.Confirm, plan.Command); got != want || err != nil {
 			t.Errorf("%s: got %q, %v, want %q", action, got, err, want)
 		}
@@ -25,7 +25,7 @@ func TestAViewerPreviewsPowerActions(t *testing.T) {
 	for q, want := range map[PowerPlanRequest]error{
 		{"g4", power.Certificate}: fleet.ErrInvalid, {"", power.Off}: fleet.ErrInvalid, {"x9", power.Off}: fleet.ErrNotFound,
 	} {
-		if _, err := planPower.Send(t.Context(), c, q, ChangeOptions{}); !errors.Is(err, want) {
+		if _, err := PlanPower.Send(t.Context(), c, q, ChangeOptions{}); !errors.Is(err, want) {
 			t.Errorf("%+v: got %v, want %v", q, err, want)
 		}
 	}

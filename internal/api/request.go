@@ -25,7 +25,6 @@ import (
 // RevisionHeader holds the revision of the state that an answer is from; after a change, of a state with that change.
 const RevisionHeader = "Samara-Revision"
 
-// consistencyParam is the query parameter with a fleet.Consistency.
 var consistencyParam = textParameter("consistency", "how recent the answer must be",
 	string(fleet.Stale), string(fleet.Default), string(fleet.Linearizable))
 

@@ -26,10 +26,10 @@ var (
 	finishBrowserLogin = Endpoint[BrowserReturn, Login]{route: "POST /v1/login/browser/finish", allow: anyone,
 		limit: fleet.MaxAgentRequest,
 		doc:   "Exchange the provider's code for a bearer token of the dashboard's port."}
-	beginDeviceLogin = Endpoint[DeviceLoginRequest, sso.Challenge]{route: "POST /v1/login/device", allow: anyone,
-		limit: fleet.MaxAgentRequest,
-		doc:   "Begin a login by the provider's device flow, for a certificate request."}
-	finishDeviceLogin = Endpoint[DevicePoll, DeviceLogin]{route: "POST /v1/login/device/finish", allow: anyone,
+	BeginDeviceLogin = Endpoint[DeviceLoginRequest, sso.Challenge]{route: "POST /v1/login/device", allow: anyone,
+		readOnly: true, limit: fleet.MaxAgentRequest,
+		doc: "Begin a login by the provider's device flow, for a certificate request."}
+	FinishDeviceLogin = Endpoint[DevicePoll, DeviceLogin]{route: "POST /v1/login/device/finish", allow: anyone,
 		limit: fleet.MaxAgentRequest,
 		doc:   "Ask whether the person has logged in, and if so, get the certificate."}
 )
@@ -51,8 +51,8 @@ func (h *LoginHandler) Routes() []Route {
 		getLoginOffer.Bind(h.loginOffer),
 		beginBrowserLogin.Bind(h.beginBrowserLogin),
 		finishBrowserLogin.Bind(h.finishBrowserLogin),
-		beginDeviceLogin.Bind(h.beginDeviceLogin),
-		finishDeviceLogin.Bind(h.finishDeviceLogin),
+		BeginDeviceLogin.Bind(h.beginDeviceLogin),
+		FinishDeviceLogin.Bind(h.finishDeviceLogin),
 	}
 }
 
@@ -223,18 +223,4 @@ func (h *LoginHandler) finishDeviceLogin(ctx context.Context, r *Request, q Devi
 		Grants:      c.grants,
 		Expires:     one.End(),
 	}, nil
-}
-
-// BeginLogin begins a login by single sign-on, which ends with a certificate for the key of a request.
-func (c *Client) BeginLogin(ctx context.Context, csr []byte) (challenge sso.Challenge, err error) {
-	r := newRequest(beginDeviceLogin, DeviceLoginRequest{csr}, nil)
-	r.ReadOnly = true
-	err = c.Call(ctx, r, &challenge)
-	return challenge, err
-}
-
-// PollLogin asks once whether the person has logged in.
-func (c *Client) PollLogin(ctx context.Context, challenge sso.Challenge) (login DeviceLogin, err error) {
-	err = c.Call(ctx, newRequest(finishDeviceLogin, DevicePoll{challenge.Pending}, nil), &login)
-	return login, err
 }

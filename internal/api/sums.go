@@ -45,7 +45,6 @@ func (h SumsHandler) Routes() []Route {
 	}
 }
 
-// preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.
 var preferParam = textParameter("prefer",
 	"blake3 or sha256, the default; the cluster's settings may require sha256")
 

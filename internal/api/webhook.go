@@ -17,7 +17,7 @@ var (
 		doc: "Add or replace a webhook, which is notified when problems begin and end."}
 	DeleteWebhook = Endpoint[None, Change]{route: "DELETE /v1/webhooks/{webhook}", allow: admins, changes: true,
 		doc: "Delete a webhook, and the messages that wait for it."}
-	testWebhook = Endpoint[None, WebhookTest]{route: "POST /v1/webhooks/{webhook}/test", allow: admins,
+	TestWebhook = Endpoint[None, WebhookTest]{route: "POST /v1/webhooks/{webhook}/test", allow: admins,
 		doc: "Send a test message from the controller that answers, once."}
 )
 
@@ -34,7 +34,7 @@ func (h WebhookHandler) Routes() []Route {
 		ListWebhooks.Bind(h.listWebhooks),
 		AddWebhook.Bind(h.addWebhook),
 		DeleteWebhook.Bind(h.deleteWebhook),
-		testWebhook.Bind(h.testWebhook),
+		TestWebhook.Bind(h.testWebhook),
 	}
 }
 
@@ -119,10 +119,4 @@ func (h WebhookHandler) testWebhook(ctx context.Context, r *Request, _ None) (We
 		test.Error = err.Error()
 	}
 	return test, nil
-}
-
-// TestWebhook has one controller send a test message. That the message is not delivered is no error.
-func (c *Client) TestWebhook(ctx context.Context, name string) (test WebhookTest, err error) {
-	err = c.Call(ctx, newRequest(testWebhook, None{}, nil, name), &test)
-	return test, err
 }
