@@ -12,6 +12,7 @@ import (
 	"mime"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -72,6 +73,16 @@ func (r *Request) Flag(p Parameter) (bool, error) {
 	default:
 		return false, fmt.Errorf("%w %s=%q: want 1", fleet.ErrInvalid, p.Name, v)
 	}
+}
+
+// isDryRun returns the flag dryRunParam. It refuses other spellings of that name, with which the change would be made.
+func (r *Request) isDryRun() (bool, error) {
+	for name := range r.URL.Query() {
+		if name != dryRunParam.Name && slices.Contains([]string{"dry_run", "dry-run", "dryrun"}, strings.ToLower(name)) {
+			return false, fmt.Errorf("%w parameter %s: nothing was changed; write dry_run=1", fleet.ErrInvalid, name)
+		}
+	}
+	return r.Flag(dryRunParam)
 }
 
 // Message returns the message for the audit record.
@@ -154,7 +165,7 @@ func (s *Server) prepare(r *Request, on *Route) (err error) {
 		return err
 	}
 	var flagErr error
-	r.DryRun, flagErr = r.Flag(dryRunParam)
+	r.DryRun, flagErr = r.isDryRun()
 	switch err := s.authorize(r); {
 	case err != nil:
 		return err

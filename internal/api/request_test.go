@@ -491,3 +491,21 @@ func TestADryRunDoesNotTellWhetherAGuessIsRight(t *testing.T) {
 		t.Errorf("a password put again, dry, by an operator: %+v, %v; want no change", got, err)
 	}
 }
+
+func TestAMisspeltDryRunChangesNothing(t *testing.T) {
+	rig := newRig(t)
+	for query, want := range map[string]int{
+		"dry_run=1":    http.StatusOK,
+		"dry-run=1":    http.StatusBadRequest,
+		"dryrun=1":     http.StatusBadRequest,
+		"dryRun=All":   http.StatusBadRequest,
+		"DRY_RUN=1":    http.StatusBadRequest,
+		"dry_run=true": http.StatusBadRequest,
+	} {
+		const deletion = `{"kind":"node","select":"n1","delete":true}`
+		got := askPlainly(t, rig.local(t), http.MethodPatch, "/v1/config?"+query, deletion)
+		if _, exists := rig.State().Node("n1"); got.StatusCode != want || !exists {
+			t.Fatalf("%s: got %s %s, n1 exists %t; want %d, and n1", query, got.Status, got.body, exists, want)
+		}
+	}
+}
