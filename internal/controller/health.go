@@ -100,11 +100,12 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 	return self, all
 }
 
-// controllerAddresses returns where nodes reach each controller, by its id.
+// controllerAddresses returns where nodes reach each controller, by its id. It does no I/O: the leader waits for it.
 func (h *health) controllerAddresses() map[string]fleet.Addresses {
 	addresses := map[string]fleet.Addresses{}
-	for _, c := range h.members.List() {
-		addresses[c.ID] = c.Addresses
+	cluster, _ := h.state().Cluster()
+	for _, c := range cluster.Controllers {
+		addresses[c.ID] = h.addresses.Addresses(c.ID)
 	}
 	return addresses
 }
