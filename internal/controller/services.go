@@ -25,10 +25,10 @@ import (
 	"github.com/samara-hpc/samara/internal/node/discovery"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
-	"github.com/samara-hpc/samara/internal/node/liveness"
 	"github.com/samara-hpc/samara/internal/node/nodelog"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/node/prober"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
@@ -350,9 +350,9 @@ func (s *services) openMonitor(fleet.Cluster) error {
 		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
 	})
 	s.run("notifications", s.notifier.Run)
-	prober := liveness.New(s.journal, time.Now, rand.Uint64())
+	probes := prober.New(s.journal, time.Now, rand.Uint64())
 	s.run("probes of nodes", func(ctx context.Context) error {
-		return prober.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
+		return probes.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
 	})
 	s.view = monitor.NewView(monitor.Sources{
 		State:          s.state,

@@ -5,5 +5,5 @@
 // computes the state of each node from that, for lists, the dashboard and inventories. What an administrator must be
 // told about it is decided in monitor. inventory keeps and compares the parts, firmware and BIOS settings of machines.
 // nodelog keeps the lines that nodes log. scheduler asks a workload manager about nodes, and drains them there.
-// kubernetes is one of those, and also lets kubelets join. liveness sends probes, and observe decides who is dead.
+// kubernetes is one of those, and also lets kubelets join. prober sends probes, and observe decides who is dead.
 package node

@@ -11,8 +11,8 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
-	"github.com/samara-hpc/samara/internal/node/liveness"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/node/prober"
 )
 
 // An observer is the journal of a process, and its exchange with the others.
@@ -111,19 +111,19 @@ func (p *process) answerReport(m *machine, r fleet.Report) fleet.ReportResponse 
 // probe probes the nodes. To save time, most seeds step less often than the real loop unless a machine has just died.
 func (p *process) probe() {
 	w := p.world
-	for prober := liveness.New(p.journal, p.clock.now, w.rand.Uint64()); ; {
+	for probes := prober.New(p.journal, p.clock.now, w.rand.Uint64()); ; {
 		if w.now < w.lastDeath+deadWithin {
-			w.sleep(liveness.StepInterval)
+			w.sleep(prober.StepInterval)
 		} else {
 			w.wait(&w.newDeath, w.scenario.probeInterval)
 		}
 		self, controllers := p.facts()
-		for _, probe := range prober.Step(p.state, p.name, problem.IsCutOff(self.Leader, controllers)) {
+		for _, probe := range probes.Step(p.state, p.name, problem.IsCutOff(self.Leader, controllers)) {
 			m := w.machine(probe.Node)
 			w.send(&p.host, &m.host, func() {
 				if answer := m.answerProbe(probe.Datagram); answer != nil {
 					w.send(&m.host, &p.host, func() {
-						prober.Receive(answer)
+						probes.Receive(answer)
 						p.wakePeers()
 					})
 				}

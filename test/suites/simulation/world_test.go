@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/node/liveness"
+	"github.com/samara-hpc/samara/internal/node/prober"
 )
 
 // A world is the cluster of one seed.
@@ -70,7 +70,7 @@ func newWorld(seed uint64, trace io.Writer) *world {
 	w.receiver.up = true
 	w.scenario = scenario{
 		firmware:         pick(w, []time.Duration{0, 0, 5 * time.Second, 12 * time.Second, 30 * time.Second, time.Minute}),
-		probeInterval:    pick(w, []time.Duration{liveness.StepInterval, 2 * time.Second, 5 * time.Second, 5 * time.Second}),
+		probeInterval:    pick(w, []time.Duration{prober.StepInterval, 2 * time.Second, 5 * time.Second, 5 * time.Second}),
 		observationPause: w.between(20*time.Millisecond, 500*time.Millisecond),
 	}
 	w.scenario.spite = pick(w, []float64{0.02, 0.05, 0.2})

@@ -1,11 +1,11 @@
-// Package liveness finds out within seconds whether a node has died. Every controller probes the nodes that it has not
+// Package prober finds out within seconds whether a node has died. Every controller probes the nodes that it has not
 // heard of for a while, and records what it finds in its journal. observe/dead.go concludes from the results of all
 // controllers.
 //
 // A node is missed once its report is overdue and five probes in a row had no answer. So one lost report is no death,
 // nor is a stall of ten seconds, and a node behind a firewall is safe as long as it reports. With the wait for a veto
 // of another controller, a death is known 28 s after the last sign of life.
-package liveness
+package prober
 
 import (
 	"cmp"

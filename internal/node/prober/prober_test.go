@@ -1,4 +1,4 @@
-package liveness
+package prober
 
 import (
 	"net/netip"
