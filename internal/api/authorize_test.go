@@ -75,7 +75,7 @@ func TestLimitedTechnicianHasOnlyTheListedRoutes(t *testing.T) {
 		for _, query := range []string{"", "?dry_run=1"} {
 			got := statusCode(t, tim, r.method, ownPath(r)+query, "no JSON") != http.StatusForbidden
 			if want := table[r.route].limited || r.allow == anyone; got != want {
-				t.Errorf("%s%s: admitted %t, want %t", r.route, query, got, want)
+				t.Errorf("%s%s: admitted %t, want %t; see limited in rights_test.go", r.route, query, got, want)
 			}
 		}
 	}
@@ -278,7 +278,7 @@ func TestLockedDashboardOnlyPlansChangesOfTheConfiguration(t *testing.T) {
 		b.logIn(root, LinkRequest{}) // each time, since one route logs out
 		refused := b.send(r.method, ownPath(r), "no JSON", nil) == http.StatusForbidden
 		if want := table[r.route].locked; refused != want {
-			t.Errorf("%s: refused %t, want %t", r.route, refused, want)
+			t.Errorf("%s: refused %t, want %t; see locked in rights_test.go", r.route, refused, want)
 		}
 		if refused && b.send(r.method, ownPath(r)+"?dry_run=1", "no JSON", nil) == http.StatusForbidden {
 			t.Errorf("%s: its dry run is refused", r.route)

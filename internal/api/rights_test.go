@@ -10,7 +10,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
-// A right says who may use a route, and has an example of a request that succeeds.
+// A right lists who may use a route, and has an example of a request that succeeds.
 type right struct {
 	route   string
 	who     string // the least role

@@ -91,7 +91,7 @@ type endpoint = struct {
 	plans  bool // planners may make its dry runs
 }
 
-// A Parameter is an input of a route beside its body, as OpenAPI describes it. It means the same in every route.
+// A Parameter is an input of a route beside its body, as OpenAPI describes it.
 type Parameter struct {
 	Name        string  `json:"name"`
 	In          string  `json:"in"` // path, query or header
