@@ -79,7 +79,7 @@ func (r *Request) Flag(p Parameter) (bool, error) {
 func (r *Request) isDryRun() (bool, error) {
 	for name := range r.URL.Query() {
 		if name != dryRunParam.Name && slices.Contains([]string{"dry_run", "dry-run", "dryrun"}, strings.ToLower(name)) {
-			return false, fmt.Errorf("%w parameter %s: nothing was changed; write dry_run=1", fleet.ErrInvalid, name)
+			return true, fmt.Errorf("%w parameter %s: nothing was changed; write dry_run=1", fleet.ErrInvalid, name)
 		}
 	}
 	return r.Flag(dryRunParam)
@@ -169,10 +169,10 @@ func (s *Server) prepare(r *Request, on *Route) (err error) {
 	switch err := s.authorize(r); {
 	case err != nil:
 		return err
-	case flagErr != nil:
-		return flagErr
 	case r.DryRun && !on.changes:
 		return fmt.Errorf("%w request: %s %s takes no %s", fleet.ErrInvalid, r.Method, on.pattern, dryRunParam.Name)
+	case flagErr != nil:
+		return flagErr
 	}
 	if r.Method != http.MethodGet {
 		r.ID = r.Header.Get(client.RequestIDHeader)

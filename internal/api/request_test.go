@@ -508,4 +508,8 @@ func TestAMisspeltDryRunChangesNothing(t *testing.T) {
 			t.Fatalf("%s: got %s %s, n1 exists %t; want %d, and n1", query, got.Status, got.body, exists, want)
 		}
 	}
+	got := askPlainly(t, rig.local(t), http.MethodPost, "/v1/power?dry-run=1", `{"nodes":["n1"],"action":"off"}`)
+	if !strings.Contains(got.body, "takes no dry_run") {
+		t.Errorf("a route without dry runs: got %s %s, want no advice to use one", got.Status, got.body)
+	}
 }
