@@ -273,7 +273,7 @@ func describedRig(t *testing.T) *rig {
 		Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseDHCP, At: now, Detail: "UEFI"}}}
 	rig.banned = []problem.BannedPeer{bannedPeer("n1")}
 	rig.unknown = []fleet.UnknownMachine{{MAC: fleet.MAC{2, 9}, First: now, Last: now, Requests: 1, From: "eth0", UUID: "u"}}
-	rig.memory.swarm = tracker.SwarmView{Size: 1000, Pieces: 1, Controllers: []replication.SwarmController{{ID: "head"}},
+	rig.swarm = tracker.SwarmView{Size: 1000, Pieces: 1, Controllers: []replication.SwarmController{{ID: "head"}},
 		Racks:      []tracker.SwarmRack{{Nodes: 1}},
 		Stragglers: []tracker.Straggler{{Node: "n1", Reason: "it is slow"}}, BannedPeers: rig.banned}
 	rig.imports = func(_ context.Context, _ ImportRequest, progress func(Progress)) (fleet.ImageVersion, error) {
