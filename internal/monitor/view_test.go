@@ -17,11 +17,6 @@ import (
 func newTestView(t testing.TB, nodes int) (*View, *statetest.Store) {
 	t.Helper()
 	store := new(statetest.Store)
-	key, blob := make(fleet.Secret, 32), fleet.Blob{Digest: fleet.Digest{1}, Size: 1}
-	head := fleet.Controller{ID: "head", Address: netip.MustParseAddr("10.1.0.1"), Ports: fleet.DefaultPorts}
-	cluster := fleet.Cluster{Name: "test", ID: "42", Format: fleet.Format, Controllers: []fleet.Controller{head}}
-	cluster.CA, cluster.CAKey, cluster.MeshKey, cluster.IDKey = key, key, key, key
-	network := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.1.0.0/16"), DHCP: fleet.DHCPFull}
 	edit := fleet.Put(fleet.Profile{Name: "compute", Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"}}})
 	for i := range nodes {
 		n, high, low := fleet.Node{Name: fmt.Sprint("n", i+1)}, byte(1+i/250), byte(1+i%250)
@@ -31,11 +26,8 @@ func newTestView(t testing.TB, nodes int) (*View, *statetest.Store) {
 		}
 		edit.Puts = append(edit.Puts, fleet.Object{Node: &n})
 	}
-	version := fleet.ImageVersion{Root: blob, Torrent: blob, Kernel: blob, Initramfs: blob, Arch: "amd64"}
-	propose(t, store,
-		fleet.InitCluster{Cluster: cluster, Networks: []fleet.Network{network}},
-		fleet.AddImageVersion{Image: "debian", Version: version, Holders: []string{"head"}},
-		edit)
+	large := fleet.Network{Name: "large", Subnet: netip.MustParsePrefix("10.1.0.0/16"), DHCP: fleet.DHCPFull}
+	store.Reset(statetest.Cluster(t, fleet.Put(large), edit))
 	journal := observe.New(func(m fleet.MAC) (string, bool) {
 		n, ok := store.State().NodeByMAC(m)
 		return n.Name, ok
@@ -69,7 +61,7 @@ func TestNodesFollowChangesAndObservations(t *testing.T) {
 	add := func(arch string) {
 		blob := fleet.Blob{Digest: fleet.Digest{arch[1]}, Size: 1}
 		version := fleet.ImageVersion{Root: blob, Torrent: blob, Kernel: blob, Initramfs: blob, Arch: arch}
-		propose(t, store, fleet.AddImageVersion{Image: "debian", Version: version, Holders: []string{"head"}})
+		propose(t, store, fleet.AddImageVersion{Image: "debian", Version: version, Holders: []string{"head1"}})
 	}
 	wantNext("the start", "[debian:1 debian:1]")
 	add("amd64")
