@@ -50,7 +50,7 @@ func newBurnInList(a *app) *cobra.Command {
 		ValidArgsFunction: a.completeNodes,
 	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		all, err := c.BurnIns(ctx, joinArgs(args))
+		all, err := api.ListBurnIns.Select(ctx, c, joinArgs(args))
 		t := table{head: []string{"NODE", "RESULT", "ENDED", "TOOK", "FOR", "CHECKS"}}
 		var names []string
 		for _, v := range all {

@@ -134,7 +134,7 @@ func (s *consoleSession) write(ctx context.Context, c *api.Client, node string, 
 	send := func(text []byte) bool {
 		limited, cancel := context.WithTimeout(ctx, s.timeout)
 		defer cancel()
-		err := c.WriteConsole(limited, node, api.ConsoleInput{Session: s.id, Text: text, Steal: s.steal})
+		_, err := api.WriteConsole.Call(limited, c, api.ConsoleInput{Session: s.id, Text: text, Steal: s.steal}, node)
 		s.steal = false
 		if err != nil && ctx.Err() == nil {
 			s.tell(err.Error())

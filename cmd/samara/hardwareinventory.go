@@ -123,7 +123,7 @@ func baselineColumns() columns {
 // printOutliers compares the machines of the nodes in a selection.
 func (a *app) printOutliers(cmd *cobra.Command, selection string) error {
 	return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-		found, err := c.Outliers(ctx, selection)
+		found, err := api.ListOutliers.Select(ctx, c, selection)
 		r := result{data: found, names: []string{}}
 		r.table.head = []string{"MODEL", "NODES", "WHAT", "VALUE", "USUAL", "OTHERS"}
 		for _, m := range found.Models {

@@ -208,7 +208,9 @@ You stay logged in at the provider.`,
 					cmp.Or(t.context, localContext))
 			}
 			if checkLogin(t) == nil {
-				err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error { return c.LogOut(ctx) })
+				_, err = fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.None, error) {
+					return api.LogOut.Call(ctx, c, api.None{})
+				})
 			}
 			if err := identity.RemoveCertificate(t.Identity); err != nil {
 				return err

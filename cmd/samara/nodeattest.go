@@ -65,7 +65,7 @@ func (a *app) showTrust(cmd *cobra.Command, selection string) error {
 	var failed []string
 	err := a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 		all, err := orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]nodestate.Trust, error) {
-			return c.Attestations(ctx, selection)
+			return api.ListAttestations.Select(ctx, c, selection)
 		})
 		for _, t := range all {
 			if t.Boot.Reason != "" || t.Refused.Reason != "" {

@@ -29,7 +29,7 @@ none, as long as "samara history" has that change.`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		ranking, err := c.Offenders(ctx, joinArgs(args))
+		ranking, err := api.ListOffenders.Select(ctx, c, joinArgs(args))
 		if err == nil && !ranking.Complete {
 			err = printWarnings(cmd, "incidents count only since "+ranking.Since.Local().Format(time.DateTime)+
 				", because the event log does not reach back 30 days")

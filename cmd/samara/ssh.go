@@ -134,7 +134,9 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 
 // announce records the connections in the event log. A failure does not keep an administrator from the nodes.
 func (s *sshCommand) announce(ctx context.Context, q api.SSHRequest) {
-	err := s.call(ctx, func(ctx context.Context, c *api.Client) error { return c.AnnounceSSH(ctx, q) })
+	_, err := fetch(ctx, s.app, func(ctx context.Context, c *api.Client) (api.None, error) {
+		return api.AnnounceSSH.Call(ctx, c, q)
+	})
 	if err != nil && !errors.Is(err, fleet.ErrNoRoute) { // a controller of an earlier release records none
 		s.warnOnce("this use of ssh is not in the event log: " + err.Error())
 	}

@@ -25,7 +25,7 @@ var (
 		route: "POST " + tpm.ChallengePath, allow: anyone, fromRoot: true, limit: fleet.MaxAgentRequest,
 		doc: "A challenge that only the TPM with these keys can answer.",
 	}
-	listAttestations = Endpoint[None, []nodestate.Trust]{
+	ListAttestations = Endpoint[None, []nodestate.Trust]{
 		route: "GET /v1/attestations", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.",
 	}
@@ -53,7 +53,7 @@ type AttestationHandler struct {
 func (h AttestationHandler) Routes() []Route {
 	return []Route{
 		agentChallenge.Bind(h.challenge),
-		listAttestations.Bind(h.listAttestations),
+		ListAttestations.Bind(h.listAttestations),
 		AcceptAttestations.Bind(h.acceptAttestations),
 		ListTPMCAs.Bind(h.listTPMCAs),
 		SetTPMCAs.Bind(h.setTPMCAs),
@@ -212,9 +212,4 @@ func rollbackTPMWarnings(state fleet.State, rev fleet.Revision) (warnings []stri
 		}
 	}
 	return warnings
-}
-
-// Attestations returns the trust in the selected nodes, or in all for "".
-func (c *Client) Attestations(ctx context.Context, selection string) ([]nodestate.Trust, error) {
-	return listAttestations.Query(ctx, c, params{selectParam: selection}.query())
 }

@@ -64,6 +64,11 @@ func (e Endpoint[Req, Res]) Get(ctx context.Context, c *Client, path ...string) 
 	return e.Query(ctx, c, nil, path...)
 }
 
+// Select is like Get for the nodes of a selection. If that is "", it reads all nodes.
+func (e Endpoint[Req, Res]) Select(ctx context.Context, c *Client, selection string) (Res, error) {
+	return e.Query(ctx, c, params{selectParam: selection}.query())
+}
+
 // Query is like Get, with query parameters.
 func (e Endpoint[Req, Res]) Query(ctx context.Context, c *Client, query url.Values, path ...string) (Res, error) {
 	if c.Consistency != "" && e.reads == consistentRead {

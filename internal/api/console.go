@@ -263,18 +263,13 @@ func (c *Client) ReadConsole(ctx context.Context, node string, q ConsoleQuery, d
 	})
 }
 
-// WriteConsole sends input to a node's console. The error is fleet.ErrInUse if another session writes.
-func (c *Client) WriteConsole(ctx context.Context, node string, in ConsoleInput) error {
-	return c.Call(ctx, newRequest(WriteConsole, in, nil, node), &None{})
-}
-
 // ReadConsole is Client.ReadConsole at the controller at address alone.
 func (c *PeerClient) ReadConsole(ctx context.Context, address, node string, q ConsoleQuery, do func(ConsoleOutput) error) error {
 	_, err := readConsole(ctx, c.streams, address, node, q, do)
 	return err
 }
 
-// WriteConsole is Client.WriteConsole at the controller at address alone.
+// WriteConsole sends input to a node's console through one controller.
 func (c *PeerClient) WriteConsole(ctx context.Context, address, node string, in ConsoleInput) error {
 	_, err := callPeer[None](ctx, c.calls, address, newRequest(WriteConsole, in, nil, node))
 	return err

@@ -26,11 +26,11 @@ var (
 	peerEvents = Endpoint[None, EventPage]{route: "GET /v1/peer/events", allow: controllers,
 		query: []Parameter{AfterParam},
 		doc:   "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones."}
-	listOffenders = Endpoint[None, offenders.Ranking]{
+	ListOffenders = Endpoint[None, offenders.Ranking]{
 		route: "GET /v1/offenders", allow: viewers, query: []Parameter{selectParam},
 		doc: "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
 	}
-	announceSSH = Endpoint[SSHRequest, None]{route: "POST /v1/ssh", allow: viewers, limit: maxNodeList,
+	AnnounceSSH = Endpoint[SSHRequest, None]{route: "POST /v1/ssh", allow: viewers, limit: maxNodeList,
 		doc: "Record in the event log that the sender is about to connect to nodes by SSH."}
 )
 
@@ -45,8 +45,8 @@ func (h EventHandler) Routes() []Route {
 	return []Route{
 		listEvents.Bind(h.listEvents),
 		peerEvents.Bind(h.sendEvents),
-		listOffenders.Bind(h.listOffenders),
-		announceSSH.Bind(h.announceSSH),
+		ListOffenders.Bind(h.listOffenders),
+		AnnounceSSH.Bind(h.announceSSH),
 	}
 }
 
@@ -285,11 +285,6 @@ func (h EventHandler) announceSSH(ctx context.Context, r *Request, q SSHRequest)
 	return None{}, nil
 }
 
-// AnnounceSSH records SSH connections in the event log. Controllers of earlier releases answer fleet.ErrNoRoute.
-func (c *Client) AnnounceSSH(ctx context.Context, q SSHRequest) error {
-	return c.Call(ctx, newRequest(announceSSH, q, nil), &None{})
-}
-
 // listOffenders ranks all machines before it selects some, since only all of them show which failed together.
 func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offenders.Ranking, error) {
 	var selected map[string]bool
@@ -309,9 +304,4 @@ func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offe
 		return selected != nil && !selected[o.Node]
 	})
 	return ranking, nil
-}
-
-// Offenders ranks the machines of a selection of nodes, or with "" those of all nodes.
-func (c *Client) Offenders(ctx context.Context, selection string) (offenders.Ranking, error) {
-	return listOffenders.Query(ctx, c, params{selectParam: selection}.query())
 }

@@ -58,7 +58,7 @@ var (
 		query: []Parameter{selectParam, detailParam},
 		doc:   "The machines of all nodes, or of the selected ones. For up to 256: parts, settings or differences.",
 	}
-	listOutliers = Endpoint[None, inventory.Outliers]{
+	ListOutliers = Endpoint[None, inventory.Outliers]{
 		route: "GET /v1/hardware/outliers", allow: viewers, scoped: true, reads: consistentRead,
 		query: []Parameter{selectParam},
 		doc:   "The machines that differ from the others of their model, among all nodes or the selected ones.",
@@ -100,7 +100,7 @@ type HardwareHandler struct {
 func (h HardwareHandler) Routes() []Route {
 	return []Route{
 		listHardware.Bind(h.listHardware),
-		listOutliers.Bind(h.listOutliers),
+		ListOutliers.Bind(h.listOutliers),
 		CopyBaseline.Bind(h.copyBaseline),
 		FillHardware.Bind(h.fillHardware),
 	}
@@ -190,25 +190,16 @@ func (c *Client) Hardware(ctx context.Context, selection string, details ...stri
 	return listHardware.Query(ctx, c, params{selectParam: selection, detailParam: details}.query())
 }
 
-// Outliers compares the machines of the nodes in a selection, or of all if that is "".
-func (c *Client) Outliers(ctx context.Context, selection string) (inventory.Outliers, error) {
-	return listOutliers.Query(ctx, c, params{selectParam: selection}.query())
-}
-
 // Readings returns the readings that another controller has taken after the Next of an earlier answer.
 func (c *PeerClient) Readings(ctx context.Context, address, after string) (Readings, error) {
 	return callPeer[Readings](ctx, c.streams, address, newRequest(PeerHardware, None{}, AfterParam.Is(after)))
 }
 
-// RefreshHardware is Client.RefreshHardware on another controller.
+// RefreshHardware has another controller read the BMCs of some nodes.
 func (c *PeerClient) RefreshHardware(
 	ctx context.Context, address string, r RefreshHardwareRequest, progress func(Progress),
 ) ([]power.Result, error) {
 	request := newRequest(PeerRefreshHardware, r, nil)
 	request.To = address
-	resp, err := c.streams.Do(ctx, request)
-	if err != nil {
-		return nil, err
-	}
-	return readProgress[[]power.Result](resp, progress)
+	return callWithProgress[[]power.Result](ctx, c.streams, request, progress)
 }

@@ -126,10 +126,7 @@ func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource
 		_ = w.CloseWithError(err)
 	}()
 	r.Body = uploadBody{body}
-	resp, err := c.Do(ctx, r)
-	if err == nil {
-		made, err = readProgress[fleet.ImageVersion](resp, progress)
-	}
+	made, err = callWithProgress[fleet.ImageVersion](ctx, c.Client, r, progress)
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}

@@ -33,7 +33,7 @@ var (
 		route: "GET /v1/maintenance", allow: viewers, scoped: true, reads: consistentRead,
 		doc: "The nodes in maintenance.",
 	}
-	listBurnIns = Endpoint[None, []rollout.BurnInView]{
+	ListBurnIns = Endpoint[None, []rollout.BurnInView]{
 		route: "GET /v1/burn-ins", allow: viewers, scoped: true, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "The burn-ins of the machines of nodes.",
 	}
@@ -53,7 +53,7 @@ func (h OperationHandler) Routes() []Route {
 		StartOperation.Bind(h.startOperation),
 		SkipNodes.Bind(h.skipNodes),
 		ListMaintenance.Bind(h.listMaintenance),
-		listBurnIns.Bind(h.listBurnIns),
+		ListBurnIns.Bind(h.listBurnIns),
 	}
 }
 
@@ -185,9 +185,4 @@ func (h OperationHandler) listBurnIns(_ context.Context, r *Request, _ None) ([]
 // Operations returns all rollouts and other operations, the latest first. With a name, it returns at most that one.
 func (c *Client) Operations(ctx context.Context, name string) ([]RolloutView, error) {
 	return listOperations.Query(ctx, c, params{nameParam: name}.query())
-}
-
-// BurnIns returns the burn-ins of the selected nodes, or with "" of all.
-func (c *Client) BurnIns(ctx context.Context, selection string) ([]rollout.BurnInView, error) {
-	return listBurnIns.Query(ctx, c, params{selectParam: selection}.query())
 }

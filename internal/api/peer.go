@@ -199,11 +199,7 @@ func (c *PeerClient) Pull(
 ) error {
 	request := newRequest(PeerPull, r, nil)
 	request.To, request.Idempotent = address, true
-	resp, err := c.streams.Do(ctx, request)
-	if err != nil {
-		return err
-	}
-	_, err = readProgress[None](resp, progress)
+	_, err := callWithProgress[None](ctx, c.streams, request, progress)
 	return err
 }
 

@@ -26,7 +26,7 @@ var (
 		doc: "Exchange the ticket of a link for a bearer token of the dashboard's port."}
 	getSession = Endpoint[None, SessionView]{route: "GET /v1/session", allow: viewers, scoped: true,
 		doc: "The session of a bearer token, with links that continue it at the other controllers."}
-	logOut = Endpoint[None, None]{route: "DELETE /v1/session", allow: planners, scoped: true,
+	LogOut = Endpoint[None, None]{route: "DELETE /v1/session", allow: planners, scoped: true,
 		doc: "End the session of a bearer token, or the login of a certificate, at all controllers."}
 )
 
@@ -44,7 +44,7 @@ func (h SessionHandler) Routes() []Route {
 		AddLink.Bind(h.addLink),
 		logIn.Bind(h.logIn),
 		getSession.Bind(h.session),
-		logOut.Bind(h.logOut),
+		LogOut.Bind(h.logOut),
 	}
 }
 
@@ -240,8 +240,3 @@ type LimitedConn interface{ MarkAuthenticated() }
 
 // connKey is the key of a request's net.Conn in its context.
 type connKey struct{}
-
-// LogOut ends the login by single sign-on that the client's certificate belongs to.
-func (c *Client) LogOut(ctx context.Context) error {
-	return c.Call(ctx, newRequest(logOut, None{}, nil), new(None))
-}

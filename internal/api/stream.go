@@ -281,8 +281,15 @@ func (r *Request) serveStream(w http.ResponseWriter, h func(context.Context, *Re
 // Call sends a request, calls progress for each line of the answer, and returns the result.
 func (e ProgressEndpoint[Req, Res]) Call(
 	ctx context.Context, c *Client, body Req, progress func(Progress),
+) (Res, error) {
+	return callWithProgress[Res](ctx, c.Client, newRequest(e, body, nil), progress)
+}
+
+// callWithProgress is like ProgressEndpoint.Call, but takes a request that the caller has built.
+func callWithProgress[Res any](
+	ctx context.Context, over *client.Client, r client.Request, progress func(Progress),
 ) (result Res, err error) {
-	resp, err := c.Do(ctx, newRequest(e, body, nil))
+	resp, err := over.Do(ctx, r)
 	if err != nil {
 		return result, err
 	}
