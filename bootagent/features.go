@@ -35,11 +35,11 @@ type response struct {
 type stage int
 
 const (
-	atStart         stage = iota // The manifest must not be read yet.
-	afterEnrollment              // The node has its manifest and its certificate.
-	afterSwitch                  // The image's init has started. A peer skips this stage.
-	afterReady                   // The node has passed its health checks.
-	whileResident                // The boot is over, and the process has its resource limits.
+	atStart         stage = iota - 1 // The manifest must not be read yet.
+	afterEnrollment                  // The node has its manifest and its certificate. This is the default.
+	afterSwitch                      // The image's init has started. A peer skips this stage.
+	afterReady                       // The node has passed its health checks.
+	whileResident                    // The boot is over, and the process has its resource limits.
 )
 
 // listFeatures lists the features in the order in which they add to a report and apply its response. A feature has

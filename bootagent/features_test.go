@@ -31,3 +31,15 @@ func TestFeaturesActInTheirOrderAndAtTheirStage(t *testing.T) {
 		}
 	}
 }
+
+func TestAFeatureWithoutAStageWaitsForTheManifest(t *testing.T) {
+	a := testAgent(quietLog(), t.TempDir())
+	ran := false
+	a.features = []feature{{run: func(context.Context) { ran = true }}}
+	for _, now := range []stage{atStart, afterEnrollment} {
+		a.startFeatures(t.Context(), now)
+		if a.goroutines.Wait(); ran != (now == afterEnrollment) {
+			t.Errorf("at stage %d: got that it ran: %t", now, ran)
+		}
+	}
+}
