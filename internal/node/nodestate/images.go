@@ -3,6 +3,7 @@ package nodestate
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -27,18 +28,9 @@ func Matches(ref, version fleet.ImageRef) bool {
 func NextImages(
 	state fleet.State, nodes iter.Seq[fleet.Node], ran fleet.LastImages,
 ) (next map[string]fleet.ImageRef, missing map[string]string) {
-	next, missing = map[string]fleet.ImageRef{}, map[string]string{}
-	for n := range nodes {
-		if n.Image.IsZero() || !state.Netboots(n) {
-			continue
-		}
-		if image, v, err := state.BootVersion(state.WithArchOf(n, ran.Of(n.Name))); err != nil {
-			missing[n.Name] = err.Error()
-		} else {
-			next[n.Name] = fleet.ImageRef{Name: image, Version: v.Number}
-		}
-	}
-	return next, missing
+	r := NewRoster(state, nodes)
+	maps.DeleteFunc(r.byChoice, func(c imageChoice, _ []string) bool { return c.image.IsZero() })
+	return r.nextImages(ran)
 }
 
 // ArchOf returns the architecture of a resolved node: the one that it has run, else that of its setting, else that of
