@@ -57,7 +57,6 @@ type Power struct {
 	env        Environment
 	state      func() fleet.State
 	journal    *observe.Journal
-	latest     func() map[string]fleet.Boot // the present boot of each node
 	record     *recorder
 	switches   *power.Switch
 	pacer      *redfish.Pacer
@@ -75,7 +74,6 @@ func NewPower(
 	m := &Power{
 		state:      state,
 		journal:    journal,
-		latest:     journal.Latest,
 		record:     &recorder{log: log, state: state},
 		switches:   power.NewSwitch(powerPrograms),
 		loaderURL:  loaderURL,
@@ -109,7 +107,7 @@ func (m *Power) Routes() []api.Route {
 
 // confirmed returns the present boots that a decision may rest on. Until all nodes have reported to a controller that has just started, it
 // omits records from before: they come from controllers that the node may have left long ago.
-func (m *Power) confirmed() map[string]fleet.Boot { return m.onlyConfirmed(m.latest()) }
+func (m *Power) confirmed() map[string]fleet.Boot { return m.onlyConfirmed(m.journal.Latest()) }
 
 // onlyConfirmed deletes the boots that confirmed omits, and returns the rest.
 func (m *Power) onlyConfirmed(latest map[string]fleet.Boot) map[string]fleet.Boot {
@@ -185,7 +183,7 @@ func (m *Power) perform(ctx context.Context, r api.PowerRequest, progress func(a
 			return nil, err
 		}
 		none := guards{veto: func(string) error { return nil }, spare: func(string) bool { return false }}
-		return m.reboot(ctx, state, r.Nodes, m.latest(), none, progress)
+		return m.reboot(ctx, state, r.Nodes, m.journal.Latest(), none, progress)
 	}
 	if !slices.Contains(power.Actions(), r.Action) {
 		return nil, fmt.Errorf("%w action %.20q", fleet.ErrInvalid, r.Action)

@@ -79,11 +79,11 @@ func TestPowerOn(t *testing.T) {
 func TestARestartedControllerWaitsForFreshReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &Power{env: Environment{Now: time.Now}, started: time.Now()}
-		m.latest = func() map[string]fleet.Boot {
+		latest := func() map[string]fleet.Boot {
 			return map[string]fleet.Boot{"stale": {LastSeen: m.started.Add(-time.Hour)}, "fresh": {LastSeen: time.Now()}}
 		}
 		for _, want := range []string{"[fresh]", "[fresh stale]"} {
-			if got := fmt.Sprint(slices.Sorted(maps.Keys(m.confirmed()))); got != want {
+			if got := fmt.Sprint(slices.Sorted(maps.Keys(m.onlyConfirmed(latest())))); got != want {
 				t.Errorf("%s after its start: got %s, want %s", time.Since(m.started), got, want)
 			}
 			time.Sleep(fleet.ReportsWithin)

@@ -72,7 +72,7 @@ func (r *Rollouts) upkeepOf(state fleet.State) upkeep {
 // dueRepairs returns the nodes whose repair is to start now, and why nodes are broken.
 func (r *Rollouts) dueRepairs(state fleet.State) (nodes []string, causes map[string]string) {
 	a := r.view.Assess(state)
-	return r.broken.Due(state, a, r.machines.latest(), r.now()), a.Broken
+	return r.broken.Due(state, a, r.view.Latest(), r.now()), a.Broken
 }
 
 // The parts of the evidence of a repair. With lines of evidenceWidth, they fit fleet.MaxEvidence.

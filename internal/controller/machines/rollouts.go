@@ -319,7 +319,7 @@ func (r *Rollouts) disableKexec(ctx context.Context) {
 		return
 	}
 	state := r.log.State()
-	edit := rollout.DisableKexec(state, r.machines.latest(), r.unfit)
+	edit := rollout.DisableKexec(state, r.view.Latest(), r.unfit)
 	if len(edit.Puts) > 0 {
 		const why = "a node with this hardware did not come back from a kexec"
 		if _, ok := r.propose(ctx, edit, why, fleet.Condition{Revision: state.Revision()}); !ok {
