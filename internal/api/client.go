@@ -39,8 +39,7 @@ func NewClient(addresses []string, pin string, certificate func() (*tls.Certific
 }
 
 // newRequest returns a request to an endpoint. values replace the wildcards of its pattern, in order.
-func newRequest[E ~endpoint](to E, body any, query url.Values, values ...string) client.Request {
-	e := endpoint(to)
+func newRequest(e endpoint, body any, query url.Values, values ...string) client.Request {
 	method, pattern, _ := strings.Cut(e.route, " ")
 	parts := strings.Split(pattern, "/")
 	for i, p := range parts {

@@ -154,4 +154,4 @@ func (s *testServer) rebind(on Route) {
 func allRoutes() []Route { return newParts(new(memory)).newServer().routes }
 
 // pathOf returns the pattern of an endpoint, without the method.
-func pathOf[E ~endpoint](e E) string { return newRequest(e, nil, nil).Path }
+func pathOf(e endpoint) string { return newRequest(e, nil, nil).Path }

@@ -176,7 +176,7 @@ func newRoute[Req, Res any](e endpoint, serve func(http.ResponseWriter, *Request
 
 // Bind returns the route that h answers. The context of h ends after requestTimeout without progress.
 func (e Endpoint[Req, Res]) Bind(h func(context.Context, *Request, Req) (Res, error)) Route {
-	return newRoute[Req, Res](endpoint(e), func(w http.ResponseWriter, r *Request) error {
+	return newRoute[Req, Res](e, func(w http.ResponseWriter, r *Request) error {
 		c, end := http.NewResponseController(w), time.Now().Add(requestTimeout)
 		if err := errors.Join(c.SetReadDeadline(end), c.SetWriteDeadline(end.Add(requestTimeout))); err != nil {
 			return fmt.Errorf("set deadlines: %w", err)
@@ -203,7 +203,7 @@ func (e Endpoint[Req, Res]) Bind(h func(context.Context, *Request, Req) (Res, er
 // never blocks for long.
 func (e ProgressEndpoint[Req, Res]) Bind(h func(_ context.Context, _ Req, progress func(Progress)) (Res, error)) Route {
 	slots := make(chan struct{}, maxLongRequests)
-	return newRoute[Req, ProgressLine[Res]](endpoint(e), func(w http.ResponseWriter, r *Request) error {
+	return newRoute[Req, ProgressLine[Res]](e, func(w http.ResponseWriter, r *Request) error {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
@@ -217,12 +217,12 @@ func (e ProgressEndpoint[Req, Res]) Bind(h func(_ context.Context, _ Req, progre
 // Bind returns the route whose answers h writes.
 func (e StreamEndpoint) Bind(h func(context.Context, *Request, *StreamWriter) error) Route {
 	serve := func(w http.ResponseWriter, r *Request) error { return r.serveStream(w, h) }
-	return newRoute[None, Stream](endpoint(e), serve)
+	return newRoute[None, Stream](e, serve)
 }
 
 // Bind returns the route whose answers h writes. h may return an error only before it has written anything.
 func (e RawEndpoint[Res]) Bind(h func(http.ResponseWriter, *Request) error) Route {
-	return newRoute[None, Res](endpoint(e), h)
+	return newRoute[None, Res](e, h)
 }
 
 // After returns the route with a check that comes first. The body of a request that admit refuses is not read.
