@@ -101,7 +101,8 @@ func (n *nodeFiles) update(ctx context.Context) {
 	if err == nil {
 		err = n.replace(ctx, files)
 	}
-	if n.updateErr = err; err != nil {
+	n.updateErr = err
+	if err != nil {
 		n.log.Warn("cannot refresh the files of overlays, retrying with the next report", "err", err)
 	}
 }

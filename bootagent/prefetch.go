@@ -158,8 +158,8 @@ func (p *prefetch) takeFile() (*os.File, fleet.Blob) {
 // offer puts into the node's reports where it would keep a second image.
 func (p *prefetch) offer() {
 	p.locked(func() {
-		p.keeps = p.image.isKept()
-		if p.store = fleet.PrefetchToRAM; p.image.cache != nil {
+		p.keeps, p.store = p.image.isKept(), fleet.PrefetchToRAM
+		if p.image.cache != nil {
 			p.store = fleet.PrefetchToCache
 		}
 	})

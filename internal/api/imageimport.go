@@ -58,7 +58,8 @@ func (i *ImportRequest) decode(r *Request) (err error) {
 	if i.Stage, err = r.Flag(stageParam); err != nil {
 		return err
 	}
-	if i.Compression = r.Param(compressionParam); i.Compression != "" {
+	i.Compression = r.Param(compressionParam)
+	if i.Compression != "" {
 		if err := squashfs.CheckCompression(i.Compression); err != nil {
 			return fmt.Errorf("%w %w", fleet.ErrInvalid, err)
 		}
