@@ -12,7 +12,7 @@ import (
 	"mime"
 	"net/http"
 	"net/netip"
-	"slices"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -75,11 +75,18 @@ func (r *Request) Flag(p Parameter) (bool, error) {
 	}
 }
 
-// isDryRun returns the flag dryRunParam. It refuses other spellings of that name, with which the change would be made.
+// isDryRun returns the flag dryRunParam. It refuses a query that was meant to have it, since the change would be made:
+// one with another spelling, without a value, or in a malformed part, which package url drops.
 func (r *Request) isDryRun() (bool, error) {
-	for name := range r.URL.Query() {
-		if name != dryRunParam.Name && slices.Contains([]string{"dry_run", "dry-run", "dryrun"}, strings.ToLower(name)) {
-			return true, fmt.Errorf("%w parameter %s: nothing was changed; write dry_run=1", fleet.ErrInvalid, name)
+	for part := range strings.SplitSeq(strings.ReplaceAll(r.URL.RawQuery, ";", "&"), "&") {
+		if plain, err := url.QueryUnescape(part); err == nil {
+			part = plain
+		}
+		name, _, _ := strings.Cut(strings.ToLower(part), "=")
+		letters := strings.Join(strings.FieldsFunc(name, func(c rune) bool { return c < 'a' || c > 'z' }), "")
+		if letters == "dryrun" && part != dryRunParam.Name+"="+r.Param(dryRunParam) {
+			return true, fmt.Errorf("%w parameter %.40q: nothing was changed; write dry_run=1, with & between parameters",
+				fleet.ErrInvalid, part)
 		}
 	}
 	return r.Flag(dryRunParam)

@@ -501,6 +501,17 @@ func TestAMisspeltDryRunChangesNothing(t *testing.T) {
 		"dryRun=All":   http.StatusBadRequest,
 		"DRY_RUN=1":    http.StatusBadRequest,
 		"dry_run=true": http.StatusBadRequest,
+
+		"dry%5Frun=%31":      http.StatusOK,
+		"dry_run=1&why=a%3B": http.StatusOK,
+		"dry_run":            http.StatusBadRequest,
+		"dry.run=1":          http.StatusBadRequest,
+		"dry%20run=1":        http.StatusBadRequest,
+		"dry_run[]=1":        http.StatusBadRequest,
+		"dry_run=1%":         http.StatusBadRequest,
+		"dry_run=1;why=a":    http.StatusBadRequest,
+		"why=a;dry_run=1":    http.StatusBadRequest,
+		"dry_run=&dry_run=1": http.StatusBadRequest,
 	} {
 		const deletion = `{"kind":"node","select":"n1","delete":true}`
 		got := askPlainly(t, rig.local(t), http.MethodPatch, "/v1/config?"+query, deletion)
@@ -511,5 +522,14 @@ func TestAMisspeltDryRunChangesNothing(t *testing.T) {
 	got := askPlainly(t, rig.local(t), http.MethodPost, "/v1/power?dry-run=1", `{"nodes":["n1"],"action":"off"}`)
 	if !strings.Contains(got.body, "takes no dry_run") {
 		t.Errorf("a route without dry runs: got %s %s, want no advice to use one", got.Status, got.body)
+	}
+}
+
+func TestAnEmptyDryRunIsAbsent(t *testing.T) {
+	rig := newRig(t)
+	const deletion = `{"kind":"node","select":"n1","delete":true}`
+	got := askPlainly(t, rig.local(t), http.MethodPatch, "/v1/config?dry_run=&why=dry%26dryrun", deletion)
+	if _, exists := rig.State().Node("n1"); got.StatusCode != http.StatusOK || exists {
+		t.Errorf("got %s %s, n1 exists %t; want it deleted", got.Status, got.body, exists)
 	}
 }
