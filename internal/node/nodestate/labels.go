@@ -10,7 +10,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// The causes for which a node is down.
+// The causes for which a node is down. Whether it is down is decided in observe/dead.go.
 const (
 	DownOff       = "off"       // somebody has switched it off through a controller
 	DownRebooting = "rebooting" // it was rebooted in order, and its firmware has not asked for anything yet
