@@ -54,6 +54,7 @@ func (r *Request) chooseNodes(text string, choose chooser) ([]string, error) {
 }
 
 // selectedOrOwn returns the nodes that the query of r selects, or all that the caller sees if it has no selection.
+// A selection may have names that no node has; nodesNamed refuses those.
 func (r *Request) selectedOrOwn() ([]string, error) {
 	if r.Has(selectParam) {
 		return r.selectNodes(r.Param(selectParam))
