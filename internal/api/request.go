@@ -85,8 +85,8 @@ func (r *Request) isDryRun() (bool, error) {
 		name, _, _ := strings.Cut(strings.ToLower(part), "=")
 		letters := strings.Join(strings.FieldsFunc(name, func(c rune) bool { return c < 'a' || c > 'z' }), "")
 		if letters == "dryrun" && part != dryRunParam.Name+"="+r.Param(dryRunParam) {
-			return true, fmt.Errorf("%w parameter %.40q: nothing was changed; write dry_run=1, with & between parameters",
-				fleet.ErrInvalid, part)
+			return true, fmt.Errorf("%w query %.200q: nothing was changed; write dry_run=1, as a parameter of its own",
+				fleet.ErrInvalid, r.URL.RawQuery)
 		}
 	}
 	return r.Flag(dryRunParam)
