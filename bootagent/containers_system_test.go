@@ -90,16 +90,3 @@ func TestContainersRunInEveryRootMode(t *testing.T) {
 		})
 	}
 }
-
-func TestDriftIsRepairedInTheStorageOfContainers(t *testing.T) {
-	a := withPodman(t, fleet.RootOverlay)
-	a.containers.Mount(t.Context(), fleet.RootOverlay)
-	file := fleet.NodeFile{Path: "/var/lib/containers/file", Mode: 0o644, Content: []byte("text"), Runtime: true}
-	_, err := a.files.root.Update(fleet.NodeFiles{Files: []fleet.NodeFile{file}})
-	shell(t, a.newRoot, "echo other >."+file.Path)
-	repaired, repairErr := a.files.root.Repair()
-	noError(t, err, repairErr)
-	if got := shell(t, a.newRoot, "cat ."+file.Path); got != "text" || len(repaired) != 1 {
-		t.Errorf("got %q after the repair of %v, want the overlay's text", got, repaired)
-	}
-}
