@@ -146,7 +146,7 @@ func TestControllersLogAConsole(t *testing.T) {
 			t.Errorf("the log of %s has the BMC's password: %t, %v", h.Host.ID, found, err)
 		}
 	}
-	_, err := api.WriteConsole.Call(t.Context(), client, api.ConsoleInput{Text: []byte("root\r")}, "n1")
+	_, err = api.WriteConsole.Call(t.Context(), client, api.ConsoleInput{Text: []byte("root\r")}, "n1")
 	if err != nil || bmc.Console.TXString() != "root\r" {
 		t.Errorf("input by any controller: %v, and the machine got %q", err, bmc.Console.TXString())
 	}
