@@ -140,7 +140,9 @@ func TestLinkOfAPersonFollowsTheirLogin(t *testing.T) {
 		"all logins are revoked":  {"", change(fleet.RevokeSSO{}), "revoked"},
 		"the provider is deleted": {"", change(fleet.DeleteSSO{}), "revoked"},
 		"the login expires":       {"", func(r *ssoRig, _ *Client) { r.ahead.Store(int64(sso.DefaultLife)) }, "not_trusted"},
-		"the person logs out":     {"", func(_ *ssoRig, c *Client) { _, _ = LogOut.Call(t.Context(), c, None{}) }, "not_trusted"},
+		"the person logs out": {"", func(_ *ssoRig, c *Client) {
+			_, _ = LogOut.Call(t.Context(), c, None{})
+		}, "not_trusted"},
 	} {
 		r := newSSORig(t)
 		b, person := r.browser(t), r.logIn(t, "operator")
