@@ -69,6 +69,7 @@ func compareAndUpdate(t *testing.T, cpus, gpus int) {
 	} {
 		began := time.Now()
 		step.do()
+		d.waitForSameInventory()
 		d.expect("requests at a time", func(m *coldstart.Machine) (any, any) { return m.BMC.MostAtOnce(), 1 })
 		t.Logf("%s: %.1f s", step.name, time.Since(began).Seconds())
 	}
@@ -168,6 +169,28 @@ func (d *drift) waitFor(want string, args ...string) {
 			return err == nil && out == want, fmt.Sprintf("%s prints (%v)\n%s\nwant\n%s", c.Host.ID, err, out, want)
 		}))
 	}
+}
+
+// waitForSameInventory waits until the followers have what the leader has read from the BMCs. They fetch that once a
+// second, and until then their plans leave out the nodes whose settings were pending.
+func (d *drift) waitForSameInventory() {
+	d.t.Helper()
+	check(d.t, lab.PollLasting(d.t.Context(), func(ctx context.Context) (bool, string) {
+		var inventories []string
+		for _, c := range d.Controllers {
+			var machines []struct{ Machine inventory.View }
+			if err := c.Ask(ctx, &machines, "node", "hardware", "@all"); err != nil {
+				return false, err.Error()
+			}
+			var text strings.Builder
+			for _, m := range machines {
+				fmt.Fprintln(&text, m.Machine.Node, m.Machine.BIOSVersion, m.Machine.Pending)
+			}
+			inventories = append(inventories, text.String())
+		}
+		different := slices.Compact(inventories)
+		return len(different) == 1, strings.Join(different, "\n")
+	}))
 }
 
 func (d *drift) findOutliers() {
