@@ -78,13 +78,14 @@ func (r *Request) Flag(p Parameter) (bool, error) {
 // isDryRun returns the flag dryRunParam. It refuses a query that was meant to have it, since the change would be made:
 // one with another spelling, without a value, or in a malformed part, which package url drops.
 func (r *Request) isDryRun() (bool, error) {
+	parsed := dryRunParam.Name + "=" + r.Param(dryRunParam)
 	for part := range strings.SplitSeq(strings.ReplaceAll(r.URL.RawQuery, ";", "&"), "&") {
 		if plain, err := url.QueryUnescape(part); err == nil {
 			part = plain
 		}
 		name, _, _ := strings.Cut(strings.ToLower(part), "=")
 		letters := strings.Join(strings.FieldsFunc(name, func(c rune) bool { return c < 'a' || c > 'z' }), "")
-		if letters == "dryrun" && part != dryRunParam.Name+"="+r.Param(dryRunParam) {
+		if letters == "dryrun" && part != parsed {
 			return true, fmt.Errorf("%w query %.200q: nothing was changed; write dry_run=1, as a parameter of its own",
 				fleet.ErrInvalid, r.URL.RawQuery)
 		}
