@@ -67,7 +67,7 @@ func (h *health) awaitBaseline(ctx context.Context) {
 			return
 		}
 		if h.awaitsBaseline() {
-			h.timeline.notify()
+			h.timeline.Notify()
 		}
 	}
 	h.settleBaseline()

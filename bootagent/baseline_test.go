@@ -38,10 +38,10 @@ func TestABootWaitsForAVerdictOnItsOwnParts(t *testing.T) {
 			n.boot()
 			n.want("before a verdict on its parts", "")
 			n.judge(fleet.BaselineVerdict{Failure: oldBIOS, Provisional: true}, false)
-			n.timeline.gather(n.ctx)
+			n.timeline.Gather(n.ctx)
 			time.Sleep(baselineRetry)
 			n.want("after a provisional verdict", "")
-			if len(n.timeline.changed) == 0 {
+			if len(n.timeline.Changed) == 0 {
 				t.Error("the node does not ask again while it waits")
 			}
 			n.judge(fleet.BaselineVerdict{Failure: failure}, false)

@@ -82,7 +82,7 @@ func (w *bmcWriter) write(ctx context.Context, order fleet.BMCOrder) {
 			w.log.Warn("cannot configure the BMC", "err", err)
 		}
 		w.status.Store(&r)
-		w.timeline.notify()
+		w.timeline.Notify()
 		if err == nil || failures+1 == bmcAttempts || bmcBackoff.Sleep(ctx, failures) != nil {
 			return
 		}

@@ -89,7 +89,7 @@ func TestBurnInPrecedesJobs(t *testing.T) {
 	node := n.orderBurnIn(fleet.Settings{BurnIn: map[string]string{"late": "sleep 600 & wait"}, BurnInTimeout: "1s"})
 	n.goroutines.Go(func() { _, _ = n.checker.checkHealth(n.ctx) }) // It returns when the test ends.
 	for n.health.report().Failure == "" {
-		<-n.timeline.changed
+		<-n.timeline.Changed
 	}
 	_, after, _ := strings.Cut(n.health.report().Failure, "no result after ")
 	timeout, _, _ := strings.Cut(after, ";")

@@ -307,7 +307,7 @@ func (d *disks) compare(ctx context.Context, patience time.Duration) {
 	d.mu.Unlock()
 	if d.status().Failure != before {
 		retry.Wake(d.wakeHealth)
-		d.timeline.notify()
+		d.timeline.Notify()
 	}
 }
 

@@ -122,11 +122,11 @@ func (i *image) newDownload() *download.Download {
 		Resume:       i.resume,
 		Base:         i.base(i.manifest.Root),
 		Logger:       i.log,
-		OnNeedPeers:  i.timeline.notifyNow, // the answer to a report names peers
+		OnNeedPeers:  i.timeline.NotifyNow, // the answer to a report names peers
 		OnFirstPiece: func(at time.Time) { i.timeline.reachAt(fleet.PhaseFirstByte, at, "") },
 		OnLastPiece: func(detail string) {
 			i.timeline.reach(fleet.PhaseImage, detail)
-			i.timeline.notifyNow() // until a controller knows of this seed, it sends the image to newcomers itself
+			i.timeline.NotifyNow() // until a controller knows of this seed, it sends the image to newcomers itself
 		},
 		OnStall: func(reason string) { i.timeline.setFailure(reason) },
 	})

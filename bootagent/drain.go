@@ -151,7 +151,7 @@ func (d *drain) drainNode(ctx context.Context, command string) {
 		if d.runDrain(ctx, command) {
 			d.reboots.request() // This comes first, so that undrain cannot run in between.
 			d.running.Store(false)
-			d.timeline.notify()
+			d.timeline.Notify()
 		}
 	})
 }

@@ -40,7 +40,7 @@ func TestANodeRebootsOnceItsJobsHaveEnded(t *testing.T) {
 	a.drain.drainNode(t.Context(), n.Drain)
 	for deadline := time.After(time.Minute); !a.report().Rebooting; {
 		select {
-		case <-a.timeline.changed:
+		case <-a.timeline.Changed:
 		case <-deadline:
 			t.Fatal("the node does not reboot after its jobs")
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/faults"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
@@ -79,7 +80,7 @@ func (n *watchedNode) boot() {
 
 // pass lets the time between two reports pass, and then does what keepFiles does.
 func (n *watchedNode) pass() {
-	time.Sleep(maxReportInterval)
+	time.Sleep(reportloop.MaxInterval)
 	n.faults.watchMachine(n.ctx)
 	synctest.Wait()
 }

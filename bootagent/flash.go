@@ -110,7 +110,7 @@ func (f *flasher) finish(ctx context.Context, order fleet.FlashOrder, c *exec.Cm
 	if err == nil {
 		f.log.Info("the firmware update has succeeded, rebooting by the firmware")
 		f.reboots.requested.Store(true)
-		f.timeline.notify()
+		f.timeline.Notify()
 		return
 	}
 	if len(lines) > 0 {

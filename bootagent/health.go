@@ -75,7 +75,7 @@ func (h *health) setFaults(faults []fleet.Fault) {
 	}
 	h.status.Compared, h.faults = true, faults
 	retry.Wake(h.wake)
-	h.timeline.notify()
+	h.timeline.Notify()
 }
 
 func (h *health) setPolicy(p fleet.HealthPolicy) {
@@ -99,7 +99,7 @@ func (h *health) update(change func(*fleet.HealthReport)) {
 	defer h.mu.Unlock()
 	before := h.status
 	if change(&h.status); h.status != before {
-		h.timeline.notify()
+		h.timeline.Notify()
 	}
 }
 

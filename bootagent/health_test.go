@@ -102,7 +102,7 @@ func TestAFailedCheckQuarantinesTheNode(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { _, err := a.checker.checkHealth(ctx); done <- err }()
 	for a.health.report().Failure == "" {
-		<-a.timeline.changed
+		<-a.timeline.Changed
 	}
 	if h := a.health.report(); !strings.Contains(h.Failure, "samara node set n1 --check mount=true") || h.Checks != a.manifest.Checks.ID() || h.Hardware.CPUs == 0 {
 		t.Errorf("the node reports %+v", h)

@@ -91,7 +91,7 @@ func (i *inventory) addTo(r *fleet.Report) {
 
 func (i *inventory) apply(_ context.Context, r response) {
 	if r.WantInventory && r.report.Inventory == nil && i.want() {
-		i.timeline.notify()
+		i.timeline.Notify()
 	}
 }
 
@@ -109,7 +109,7 @@ func (i *inventory) scan(ctx context.Context) (fleet.DiskInventory, error) {
 	found, err := i.scanner.Scan(ctx)
 	_, noUdev := os.Stat(filepath.Join(i.machine.root, "run/udev"))
 	if err == nil && (len(found.Disks) > 0 || needsDisks(i.manifest) || noUdev == nil) && i.set(found) {
-		i.timeline.notify()
+		i.timeline.Notify()
 		if i.isTooLarge() {
 			i.log.Warn(fmt.Sprintf("%d disks are too many to report, so controllers lack them", len(found.Disks)))
 		}

@@ -61,7 +61,7 @@ func (n *nodeFiles) publish() {
 	defer n.mu.Unlock()
 	if n.published != n.status {
 		n.published = n.status
-		n.timeline.notify()
+		n.timeline.Notify()
 	}
 }
 

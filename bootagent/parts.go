@@ -126,7 +126,7 @@ func (p *machineParts) offer(ctx context.Context, wanted bool) {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		if err := p.controllers.Call(limited, request, &struct{}{}); err == nil {
-			p.timeline.notifyNow()
+			p.timeline.NotifyNow()
 		} else if ctx.Err() == nil {
 			p.log.Warn("cannot send the machine's parts, retrying when a controller asks again", "err", err)
 		}

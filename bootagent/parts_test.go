@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
@@ -22,7 +23,7 @@ func TestPartsAreReadBeforeReadyAndAgainLater(t *testing.T) {
 		ids := map[string]string{}
 		want := func(when string, after time.Duration, version string) {
 			t.Helper()
-			for range after / maxReportInterval {
+			for range after / reportloop.MaxInterval {
 				n.pass()
 			}
 			found, _ := n.parts.toSend(true)
@@ -45,7 +46,7 @@ func TestPartsAreReadBeforeReadyAndAgainLater(t *testing.T) {
 		want("after an hour", partsInterval/2, "1.20")
 		n.write(bmcVersionFile, "1.30")
 		n.write("sys/kernel/uevent_seqnum", "2")
-		want("just after the last reading", maxReportInterval, "1.20")
+		want("just after the last reading", reportloop.MaxInterval, "1.20")
 		want("after a uevent", partsGap, "1.30")
 		n.write(bmcVersionFile, "1.40")
 		n.health.update(func(s *fleet.HealthReport) { s.Flash.Running = true })
@@ -99,7 +100,7 @@ func TestAControllerThatRefusesPartsStillGetsReports(t *testing.T) {
 		noError(t, err)
 		a.goroutines.Wait()
 	}
-	if len(a.timeline.urgent) > 0 {
+	if len(a.timeline.Urgent) > 0 {
 		t.Error("a refusal triggers the next report")
 	}
 }

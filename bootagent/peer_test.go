@@ -255,10 +255,10 @@ func TestACompleteDownloadIsReportedWithoutDelay(t *testing.T) {
 		_, err := d.Run(t.Context(), swarm, file)
 		done <- err
 	}()
-	receive(t, a.timeline.urgent) // it asks for peers
+	receive(t, a.timeline.Urgent) // it asks for peers
 	d.SetPeers(nil, []netip.AddrPort{offering(t, b.manifest, content).Addr()})
 	noError(t, receive(t, done))
-	if len(a.timeline.urgent) == 0 {
+	if len(a.timeline.Urgent) == 0 {
 		t.Error("the report of the last piece waits for more changes")
 	}
 }

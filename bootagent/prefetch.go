@@ -171,7 +171,7 @@ func (p *prefetch) run(ctx context.Context) {
 	var running background
 	defer running.stop()
 	for {
-		p.timeline.notify()
+		p.timeline.Notify()
 		select {
 		case <-ctx.Done():
 			return
@@ -199,7 +199,7 @@ func (p *prefetch) runJob(ctx context.Context, j *prefetchJob) {
 		p.log.Warn("cannot prefetch the next image, retrying later", "image", j.ref, "err", err)
 		p.setFile(nil, fleet.Blob{})
 		p.locked(func() { j.failure, j.have, j.complete = clip(err.Error()), 0, false })
-		p.timeline.notify()
+		p.timeline.Notify()
 		if retry.Sleep(ctx, prefetchRetry) != nil {
 			return
 		}
@@ -261,7 +261,7 @@ func (p *prefetch) holdOwnImage(ctx context.Context, j *prefetchJob) error {
 		p.setFile(os.NewFile(uintptr(fd), own.Name()), j.root)
 	}
 	p.locked(func() { j.have, j.complete = j.root.Size, true })
-	p.timeline.notify()
+	p.timeline.Notify()
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -276,7 +276,7 @@ func (p *prefetch) newDownload(j *prefetchJob, torrent []byte, place prefetchPla
 		Resume:       place.resume,
 		Base:         place.base,
 		Logger:       slog.New(slog.DiscardHandler), // its lines are for the console of a boot
-		OnNeedPeers:  p.timeline.notifyNow,
+		OnNeedPeers:  p.timeline.NotifyNow,
 		OnFirstPiece: func(time.Time) {},
 		OnLastPiece:  func(detail string) { p.log.Info("prefetched the next image: "+detail, "image", j.ref) },
 		OnStall:      func(reason string) { p.locked(func() { j.stall = clip(reason) }) },
@@ -287,14 +287,14 @@ func (p *prefetch) newDownload(j *prefetchJob, torrent []byte, place prefetchPla
 func (p *prefetch) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Download, file seeder.File) error {
 	client, _ := p.image.current()
 	p.locked(func() { j.download, j.stall = d, "" })
-	defer p.timeline.notify()
+	defer p.timeline.Notify()
 	defer p.locked(func() { j.download, j.complete, j.stall = nil, false, "" })
 	if _, err := d.Run(ctx, client, file); err != nil {
 		return err
 	}
 	defer d.Leave(client)
 	p.locked(func() { j.complete = true })
-	p.timeline.notifyNow() // its drain may be due
+	p.timeline.NotifyNow() // its drain may be due
 	<-ctx.Done()
 	return ctx.Err()
 }

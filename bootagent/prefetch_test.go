@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -76,7 +77,7 @@ func (l *prefetchLab) run(a *agent) (stop func()) {
 
 // answer makes the controller order the image of a manifest, or none.
 func (l *prefetchLab) answer(image *fleet.Manifest, seeding fleet.Seeding) {
-	r := &fleet.ReportResponse{Origin: []netip.AddrPort{l.origin.Addr()}, Interval: minReportInterval, Seeding: seeding}
+	r := &fleet.ReportResponse{Origin: []netip.AddrPort{l.origin.Addr()}, Interval: reportloop.MinInterval, Seeding: seeding}
 	if image != nil {
 		ref := fleet.ImageRef{Name: "debian", Version: 2}
 		r.Prefetch = &fleet.PrefetchOrder{Image: ref, Root: image.Root, Torrent: image.Torrent, Origin: r.Origin}
@@ -186,7 +187,7 @@ func TestAPrefetchWaitsWhileSeedingIsPausedAndReportsTheStall(t *testing.T) {
 		continue
 	}
 	l.answer(&l.next, paused)
-	for range 2 * prefetchInterval / minReportInterval {
+	for range 2 * prefetchInterval / reportloop.MinInterval {
 		if p := l.await(func(p fleet.PrefetchReport) bool { return !p.Image.IsZero() }); !p.Swarm.Blob.IsZero() {
 			t.Fatalf("a paused node reports %+v", p)
 		}

@@ -213,7 +213,7 @@ func (r *reboots) watch(ctx context.Context) {
 		}
 		r.rebootsItself.Store(reboots)
 		r.powersOff.Store(powersOff)
-		r.timeline.notifyNow()
+		r.timeline.NotifyNow()
 		for retry.Sleep(ctx, time.Minute) == nil && m.isStopping(ctx) { // systemctl cancel can still stop it
 		}
 		r.rebootsItself.Store(false)

@@ -13,14 +13,14 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 	"github.com/samara-hpc/samara/seeder"
 )
 
 // A timeline records the phases that this boot has reached, and why the current step fails. Its methods may be called from
 // any goroutine.
 type timeline struct {
-	changed chan struct{} // has a value after something changed
-	urgent  chan struct{} // has a value when the next report must not wait for reportDelay
+	reportloop.Loop
 
 	mu      sync.Mutex
 	phases  []reachedPhase
@@ -34,7 +34,7 @@ type reachedPhase struct {
 }
 
 func newTimeline() *timeline {
-	return &timeline{changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
+	return &timeline{Loop: reportloop.New()}
 }
 
 // reach records that the boot reached a phase now, and clears the failure. It replaces an earlier record of the phase.
@@ -46,7 +46,7 @@ func (t *timeline) reachAt(phase fleet.Phase, at time.Time, detail string) {
 	t.phases = append(t.phases, reachedPhase{phase, at, clip(detail)})
 	t.failure = ""
 	t.mu.Unlock()
-	t.notify()
+	t.Notify()
 }
 
 // stepDone clears the failure, and records the step's phase if it has one.
@@ -72,33 +72,9 @@ func (t *timeline) setFailure(reason string) bool {
 	t.failure = reason
 	t.mu.Unlock()
 	if changed {
-		t.notify()
+		t.Notify()
 	}
 	return changed
-}
-
-// notify triggers a report.
-func (t *timeline) notify() {
-	retry.Wake(t.changed)
-}
-
-// notifyNow triggers a report that does not wait for more changes.
-func (t *timeline) notifyNow() {
-	t.notify()
-	retry.Wake(t.urgent)
-}
-
-// gather waits reportDelay for more changes, unless a report is urgent or ctx ends.
-func (t *timeline) gather(ctx context.Context) {
-	select {
-	case <-t.urgent:
-	case <-ctx.Done():
-	case <-time.After(reportDelay):
-	}
-	select {
-	case <-t.changed: // the report that follows has these changes
-	default:
-	}
 }
 
 func (t *timeline) addTo(r *fleet.Report) {
@@ -113,14 +89,6 @@ func (t *timeline) addTo(r *fleet.Report) {
 // clip shortens text to the limit of a report, and removes control characters.
 func clip(text string) string { return kmsg.Clip(text, fleet.MaxReportText) }
 
-// Limits of the interval between reports. Each response has the interval. During the download a report is also the announce of
-// BitTorrent (BEP 3), whose response lists peers.
-const (
-	minReportInterval = 500 * time.Millisecond
-	maxReportInterval = 30 * time.Second
-	reportDelay       = 300 * time.Millisecond // after a change, so that one report has several
-)
-
 // reportBackoff is the delay before a report that no controller received is sent again.
 var reportBackoff = retry.Backoff{Base: time.Second, Max: 30 * time.Second}
 
@@ -129,13 +97,11 @@ func (a *agent) runReporter(ctx context.Context) {
 	if !a.reportBeforeEnrollment(ctx) {
 		return
 	}
-	a.timeline.gather(ctx) // the download is about to start, and only a report that names it is answered with peers
-	for failures, refused := 0, false; ctx.Err() == nil; {
+	failures, refused := 0, false
+	a.timeline.Run(ctx, func() (time.Duration, bool) {
 		wait, err := a.sendReport(ctx)
-		changed := a.timeline.changed
 		switch {
 		case ctx.Err() != nil:
-			return
 		case err != nil:
 			// A refusal has advice, which must reach the log also after other failures.
 			if gone := errors.Is(err, fleet.ErrNotFound) || errors.Is(err, fleet.ErrStaleBoot); gone && !refused {
@@ -152,19 +118,12 @@ func (a *agent) runReporter(ctx context.Context) {
 				wait = min(wait, blockedRetry)
 			}
 			failures++
-			changed = nil // changes do not shorten the backoff
 		case failures > 0:
 			a.log.Info("controllers receive reports again")
 			failures, refused = 0, false
 		}
-		timeout, cancel := context.WithTimeout(ctx, wait)
-		select {
-		case <-timeout.Done():
-		case <-changed:
-			a.timeline.gather(timeout)
-		}
-		cancel()
-	}
+		return wait, err == nil
+	})
 }
 
 // sendReport sends a report, applies the answer, and returns when to send the next.
@@ -185,14 +144,10 @@ func (a *agent) sendReport(ctx context.Context) (time.Duration, error) {
 			a.rebootNode(ctx, response.Method)
 		}
 		a.reboots.requested.Store(false)
-		return minReportInterval, nil
+		return reportloop.MinInterval, nil
 	}
 	a.apply(ctx, report, response)
-	interval := response.Interval
-	if interval <= 0 {
-		interval = maxReportInterval
-	}
-	return min(retry.Jitter(max(interval, minReportInterval)), fleet.MaxReportGap), nil
+	return reportloop.Wait(response.Interval), nil
 }
 
 // postReport returns the response to a report. It is that of a lagging controller only if no other one answers.
@@ -240,7 +195,7 @@ func swarmReport(blob fleet.Digest, p seeder.Progress) fleet.SwarmReport {
 // reportBeforeEnrollment sends the boot's failures to the controller that wrote the boot script, over plain HTTP, until the node
 // has a certificate for reports. It returns false if ctx ends before.
 func (a *agent) reportBeforeEnrollment(ctx context.Context) bool {
-	tick := time.NewTicker(maxReportInterval)
+	tick := time.NewTicker(reportloop.MaxInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -248,7 +203,7 @@ func (a *agent) reportBeforeEnrollment(ctx context.Context) bool {
 			return false
 		case <-a.enrolled:
 			return true
-		case <-a.timeline.changed:
+		case <-a.timeline.Changed:
 		case <-tick.C:
 		}
 		var r fleet.Report

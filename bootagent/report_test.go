@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
@@ -92,15 +93,15 @@ func TestReporterObeysTheIntervalOfResponses(t *testing.T) {
 func TestOnlyUrgentReportsSkipTheDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		timeline := newTimeline()
-		timeline.notify()
-		go timeline.gather(t.Context())
+		timeline.Notify()
+		go timeline.Gather(t.Context())
 		synctest.Wait()
-		if len(timeline.changed) == 0 {
+		if len(timeline.Changed) == 0 {
 			t.Error("a report does not wait for more changes")
 		}
-		timeline.notifyNow()
+		timeline.NotifyNow()
 		synctest.Wait()
-		if len(timeline.changed) != 0 {
+		if len(timeline.Changed) != 0 {
 			t.Error("an urgent report waits, or leaves its changes for another report")
 		}
 	})
@@ -186,12 +187,12 @@ func TestARefusedPeerMakesTheNodeAskForTheAllowlist(t *testing.T) {
 		a, added := testAgent(quietLog(), t.TempDir()), netip.MustParseAddr("10.0.0.7")
 		check := func(when string, peer netip.Addr, wantAllowed, wantReport bool) {
 			t.Helper()
-			allowed, reported := a.admission.allowPeer(peer), len(a.timeline.urgent) > 0
+			allowed, reported := a.admission.allowPeer(peer), len(a.timeline.Urgent) > 0
 			if allowed != wantAllowed || reported != wantReport {
 				t.Errorf("%s: allowed %t and reported %t, want %t and %t",
 					when, allowed, reported, wantAllowed, wantReport)
 			}
-			a.timeline.gather(t.Context())
+			a.timeline.Gather(t.Context())
 		}
 		check("a new node calls", added, false, true)
 		check("it calls again", added, false, false)
@@ -199,7 +200,7 @@ func TestARefusedPeerMakesTheNodeAskForTheAllowlist(t *testing.T) {
 		check("it calls after the answer", added, true, false)
 		check("a stranger calls", added.Next(), false, true)
 		check("another stranger calls", added.Prev(), false, false)
-		time.Sleep(maxReportInterval)
+		time.Sleep(reportloop.MaxInterval)
 		check("it calls much later", added.Prev(), false, true)
 	})
 }

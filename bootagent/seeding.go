@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 	"github.com/samara-hpc/samara/internal/swarm/download"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -92,7 +93,7 @@ func (s *seeding) end(reason string) {
 	s.ended = reason
 	s.mu.Unlock()
 	s.log.Info("seeding ended: " + reason)
-	s.timeline.notifyNow()
+	s.timeline.NotifyNow()
 }
 
 // minAgentUpload is the lowest upload limit, in bytes per second, with which the agent arrives long before a first stage gives up.
@@ -131,17 +132,17 @@ func (ad *admission) allowPeer(peer netip.Addr) bool {
 	if allowed {
 		retry.Wake(ad.peerConnected)
 	} else if ad.callsForUpdate(ad.allowlist.Load().ID, time.Now()) {
-		ad.timeline.notifyNow() // the answer to a report has the present allowlist
+		ad.timeline.NotifyNow() // the answer to a report has the present allowlist
 	}
 	return allowed
 }
 
 // callsForUpdate reports whether the node should ask now, after an allowlist has refused a peer. While the list stays
-// the same it asks only once in maxReportInterval, so that strangers cannot flood the controllers through the nodes.
+// the same it asks only once in reportloop.MaxInterval, so that strangers cannot flood the controllers through the nodes.
 func (ad *admission) callsForUpdate(allowlist string, now time.Time) bool {
 	ad.mu.Lock()
 	defer ad.mu.Unlock()
-	if allowlist == ad.askedWith && now.Sub(ad.asked) < maxReportInterval {
+	if allowlist == ad.askedWith && now.Sub(ad.asked) < reportloop.MaxInterval {
 		return false
 	}
 	ad.asked, ad.askedWith = now, allowlist
@@ -288,7 +289,7 @@ func (s *seeding) setPause(client swarmClient, to pauseState, err error) {
 		default:
 			s.log.Info("seeding resumed")
 		}
-		s.timeline.notify()
+		s.timeline.Notify()
 	}
 	failure := ""
 	if err != nil {

@@ -131,7 +131,7 @@ func TestSeedAfterBootLimitsSeeding(t *testing.T) {
 		want("before an hour is over", "")
 		time.Sleep(2 * time.Second)
 		want("after an hour", "seed_after_boot is 1h, and the node has been up for longer", true)
-		<-s.timeline.changed
+		<-s.timeline.Changed
 		looks := h.files
 		time.Sleep(time.Hour)
 		if h.files != looks {
@@ -164,11 +164,11 @@ func TestFailedPauseCheckIsReportedOnce(t *testing.T) {
 		if !strings.Contains(failure, `pause command "pgerp solver": exit status 127`) || len(h.pauses) > 0 {
 			t.Errorf("reported %q, calls %v", failure, h.pauses)
 		}
-		<-s.timeline.changed
+		<-s.timeline.Changed
 		time.Sleep(10 * pauseCommandInterval)
 		synctest.Wait()
 		select {
-		case <-s.timeline.changed:
+		case <-s.timeline.Changed:
 			t.Error("reported again and again")
 		default:
 		}

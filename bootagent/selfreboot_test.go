@@ -34,7 +34,7 @@ func TestARebootByACommandIsReportedAtOnce(t *testing.T) {
 		n.write("run/.new", "System is going down.")
 		noError(t, os.Rename(filepath.Join(n.dir, "run/.new"), filepath.Join(n.dir, "run/nologin")))
 		select {
-		case <-n.timeline.urgent:
+		case <-n.timeline.Urgent:
 			if r := n.report(); !r.RebootsItself || r.Rebooting {
 				t.Errorf("the report has RebootsItself %t and Rebooting %t", r.RebootsItself, r.Rebooting)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/reportloop"
 )
 
 // A wakeUpListener receives the datagrams of controllers.
@@ -45,7 +46,7 @@ func (l *wakeUpListener) listen(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			_ = retry.Sleep(ctx, reportDelay)
+			_ = retry.Sleep(ctx, reportloop.Delay)
 			continue
 		}
 		if answer := fleet.AnswerProbe(l.manifest.WakeKey, buffer[:n]); answer != nil {
@@ -56,10 +57,10 @@ func (l *wakeUpListener) listen(ctx context.Context) {
 		case fleet.WakeUpReboot:
 			if l.machine.owned {
 				l.requestReboot()
-				l.timeline.notify()
+				l.timeline.Notify()
 			}
 		case fleet.WakeUpReport:
-			l.timeline.notify()
+			l.timeline.Notify()
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestControllersWakeTheAgent(t *testing.T) {
 		for limit := time.After(wait); ; {
 			_, _ = conn.Write(message) // the agent may not listen yet
 			select {
-			case <-a.timeline.changed:
+			case <-a.timeline.Changed:
 				return true
 			case <-limit:
 				return false

@@ -170,6 +170,6 @@ func (t *timeline) annotator(phase fleet.Phase) func(note string) {
 			}
 			t.phases[at].detail = clip(*detail + "; " + note)
 		}
-		t.notify()
+		t.Notify()
 	}
 }
