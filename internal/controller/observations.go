@@ -1,10 +1,8 @@
 package controller
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,19 +15,11 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
-// The pause between two requests for observations. A tracker learns of the nodes that report to other controllers at
-// most that late. Each answer looks at the boots of all nodes, so the pause grows with their number.
-const (
-	minObservationPause     = 20 * time.Millisecond
-	maxObservationPause     = 500 * time.Millisecond // also after an error
-	observationPausePerNode = 100 * time.Microsecond
-)
-
 // fetchObservations fetches what a peer observes of nodes until ctx ends.
 func (p *peers) fetchObservations(ctx context.Context, c *peer) {
 	for cursor, losses := "", 0; ; {
 		o, err := p.client.Observed(ctx, c.address(), cursor, p.heard())
-		pause := maxObservationPause
+		pause := tracker.MaxExchangePause
 		// This peer has left out what it had from another one, which this controller may then have lost touch with.
 		if n := p.setHeard(c, err == nil); n != losses || err != nil {
 			losses = n
@@ -37,8 +27,7 @@ func (p *peers) fetchObservations(ctx context.Context, c *peer) {
 		}
 		if err == nil {
 			cursor = o.Next
-			p.merge(o, c.ID)
-			pause = min(pause, max(minObservationPause, time.Duration(p.state().CountNodes())*observationPausePerNode))
+			pause = p.merge(o, c.ID)
 		}
 		if retry.Sleep(ctx, pause) != nil {
 			return
@@ -93,13 +82,13 @@ const rememberedFormat = 5
 // something, until ctx ends.
 func (p *peers) fetchRemembered(ctx context.Context, c *peer, wait waitFunc) {
 	for after := ""; ; {
-		pause := maxObservationPause
+		pause := tracker.MaxExchangePause
 		if page, took, ok := p.fetchPage(ctx, c, after, wait); ok {
 			if after == "" && len(c.missed) > 0 {
 				<-c.missed // these pages make up for it
 			}
 			p.mergePage(page, c.ID, took)
-			after, pause = page.Next, minObservationPause
+			after, pause = page.Next, tracker.MinExchangePause
 			if after == "" {
 				select {
 				case <-c.missed:
@@ -199,25 +188,19 @@ type observationMerger struct {
 	now      func() time.Time
 }
 
-// merge merges the observations that another controller has sent.
-func (m *observationMerger) merge(o api.Observations, from string) {
+// merge merges the observations that another controller has sent, and returns how long to wait before it is asked again.
+func (m *observationMerger) merge(o api.Observations, from string) (pause time.Duration) {
 	now := m.now()
 	m.enrolled.Merge(o.Enrolled)
 	m.journal.Merge(localTimes(o, from, now, observe.ClockTolerance))
-	state := m.state()
-	cluster, _ := state.Cluster()
-	boots, toLocal := slices.Clip(o.Boots), observe.ToLocalClock(o.Time, now, 0)
+	boots, toLocal := slices.Clone(o.Boots), observe.ToLocalClock(o.Time, now, 0)
 	for _, run := range o.Facts.Runs {
 		boots = append(boots, run.Boot)
 	}
-	for _, b := range boots {
-		toLocal(&b.LastSeen)
-		if n, ok := state.Node(b.Node); ok && !cmp.Or(b.Swarm.Blob, b.Prefetch.Swarm.Blob).IsZero() {
-			if i, ok := n.Interface(b.MAC); ok && state.AddressOf(i).IsValid() {
-				m.tracker.Merge(b, state.RackOf(n), netip.AddrPortFrom(state.AddressOf(i), cluster.SwarmPort()), now)
-			}
-		}
+	for i := range boots {
+		toLocal(&boots[i].LastSeen)
 	}
+	return m.tracker.MergeBoots(m.state(), boots, now)
 }
 
 // mergePage merges a page of what another controller remembers. The tracker gets none of it: only a recent report shows

@@ -54,7 +54,7 @@ type peers struct {
 	self   self
 	state  func() fleet.State
 	client *api.PeerClient
-	merge  func(o api.Observations, from string) // called with what another controller observed
+	merge  func(o api.Observations, from string) (pause time.Duration) // see observationMerger
 	gossip func() []mesh.Member
 	epoch  *machines.Epoch
 	logger *slog.Logger

@@ -131,7 +131,10 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 		self:   self{ID: "head2", Address: two[1].Address, Ports: two[1].Ports},
 		state:  func() fleet.State { return state },
 		client: api.NewPeerClient(netip.Addr{}, identity.Pinned(pin), show, nil),
-		merge:  func(o api.Observations, _ string) { told <- o },
+		merge: func(o api.Observations, _ string) time.Duration {
+			told <- o
+			return 20 * time.Millisecond
+		},
 		gossip: func() []mesh.Member { return []mesh.Member{{ID: "head1", Alive: true, Leads: true}} },
 		logger: slog.New(slog.DiscardHandler),
 		byID:   map[string]*peer{},
