@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"math/bits"
-	"net"
 	"os"
 	"sync"
 	"syscall"
@@ -19,7 +18,7 @@ const writeTimeout = 10 * time.Second
 
 // A blockWriter writes blocks of a blob to a connection.
 type blockWriter struct {
-	conn    *net.TCPConn
+	conn    socket
 	raw     syscall.RawConn
 	buffers *sync.Pool // *[]byte with room for a header and longBlock bytes
 	timeout time.Duration
@@ -27,7 +26,7 @@ type blockWriter struct {
 	unsent  int  // the socket's TCP_NOTSENT_LOWAT
 }
 
-func newBlockWriter(conn *net.TCPConn, buffers *sync.Pool) (*blockWriter, error) {
+func newBlockWriter(conn socket, buffers *sync.Pool) (*blockWriter, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return nil, err

@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/netip"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,6 +70,7 @@ type Config struct {
 // A Client downloads blobs from peers and seeds them. Its methods are safe for concurrent use.
 type Client struct {
 	logger        *slog.Logger
+	machine       *machine
 	listener      *listener                   // nil if DialOnly
 	own           netip.Addr                  // of Config.Listen
 	otherFamily   func(netip.Addr) netip.Addr // may be nil
@@ -94,7 +96,9 @@ type Client struct {
 }
 
 // Open opens the port and returns a client without torrents. The caller must call Run or Close.
-func Open(c Config) (*Client, error) {
+func Open(c Config) (*Client, error) { return realMachine(runtime.NumCPU()).open(c) }
+
+func (m *machine) open(c Config) (*Client, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -109,6 +113,7 @@ func Open(c Config) (*Client, error) {
 	}
 	cl := &Client{
 		logger:      c.Logger,
+		machine:     m,
 		own:         c.Listen.Addr(),
 		otherFamily: c.OtherFamily,
 		maxPeers:    c.MaxPeers,
@@ -288,7 +293,7 @@ func (c *Client) fetch(info []byte, blob fleet.Blob, file File, o FetchOptions,
 	if err != nil {
 		return nil, fmt.Errorf("downloading: %w", err)
 	}
-	verify, err := newPieceVerifier(i, o.Sums)
+	verify, err := c.machine.newVerifier(i, o.Sums)
 	if err != nil {
 		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
 	}

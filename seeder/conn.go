@@ -44,7 +44,7 @@ type listener struct {
 }
 
 func listen(addr netip.AddrPort, c *Client) (*listener, error) {
-	l, err := openPort(addr)
+	l, err := c.machine.listen(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		from, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // a TCP address always parses
 		if addr := from.Addr().Unmap(); !l.client.ignores(addr) {
 			if p := l.limiter.admit(addr, time.Now()); p != nil {
-				return newPeerConn(l.client, conn.(*net.TCPConn), nil, p), nil
+				return newPeerConn(l.client, conn.(socket), nil, p), nil
 			}
 		}
 		resetOnClose(conn)
@@ -84,7 +84,7 @@ func (l *listener) failed(err error) error {
 
 // resetOnClose makes Close discard unsent data and skip TIME_WAIT.
 func resetOnClose(conn net.Conn) {
-	if c, ok := conn.(*net.TCPConn); ok {
+	if c, ok := conn.(socket); ok {
 		_ = c.SetLinger(0) // fails only if the connection is closed
 	}
 }
@@ -133,11 +133,11 @@ func (d dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if a := to.Addr().Unmap(); !d.client.allow(a) || d.client.ignores(a) {
 		return nil, fmt.Errorf("connecting to peer %s: address is not allowed, banned, or ignored after a stall", to)
 	}
-	conn, err := netDialer(d.client.sourceFor(to.Addr())).DialContext(ctx, d.DialerNetwork(), to.String())
+	conn, err := d.client.machine.dial(ctx, d.client.sourceFor(to.Addr()), to)
 	if err != nil {
 		return nil, err
 	}
-	return newPeerConn(d.client, conn.(*net.TCPConn), nil, nil), nil
+	return newPeerConn(d.client, conn.(socket), nil, nil), nil
 }
 
 func (d dialer) DialerNetwork() string { return "tcp" }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
 	"strings"
 	"time"
 
@@ -32,7 +31,7 @@ func (c *Client) torrentConfig() *torrent.ClientConfig {
 	l.Bep20 = clientID
 	l.DownloadRateLimiter = nil
 	l.MaxUnverifiedBytes = 0
-	l.PieceHashersPerTorrent = min(runtime.NumCPU(), maxHashers)
+	l.PieceHashersPerTorrent = c.machine.hashers
 	l.DefaultStorage = noStorage{}
 
 	l.DisableTrackers = true

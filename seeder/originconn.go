@@ -2,7 +2,6 @@ package seeder
 
 import (
 	"errors"
-	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -23,14 +22,14 @@ type uploadConn struct {
 	addr         netip.Addr
 	isController bool
 	id           torrent.PeerID
-	conn         *net.TCPConn
+	conn         socket
 	in           *peerproto.Decoder
 	ahead        atomic.Int32 // pieces that verifyAhead is verifying
 	advertised   []byte       // a bit for each piece that the peer was ever told of; guarded by originTorrent.mu
 }
 
 // newUploadConn returns a connection whose handshake was read. The peer has sent id.
-func newUploadConn(o *originTorrent, conn *net.TCPConn, addr netip.Addr, id torrent.PeerID) (*uploadConn, error) {
+func newUploadConn(o *originTorrent, conn socket, addr netip.Addr, id torrent.PeerID) (*uploadConn, error) {
 	out, err := newBlockWriter(conn, o.server.buffers)
 	if err != nil {
 		return nil, err
@@ -149,7 +148,7 @@ func (l *uploadConn) sendBlock(out *blockWriter, b origin.Block) bool {
 		return false
 	}
 	o.blob.countSent(b.Piece, b.Length)
-	err := writePieceMessage(out, o.blob.data, o.info, b)
+	err := o.server.machine.writePieceMessage(out, o.blob.data, o.info, b)
 	if errors.Is(err, errUnreadable) {
 		o.withdrawPiece(b.Piece, err)
 	}

@@ -25,7 +25,7 @@ import (
 // blocks between the library's messages. Nor does it see the data of a block: see receive.go.
 type peerConn struct {
 	net.Conn
-	tcp    *net.TCPConn   // the same connection
+	tcp    socket         // the same connection
 	addr   netip.AddrPort // of the peer
 	client *Client
 	slot   *connSlot // nil if the client dialed
@@ -47,7 +47,7 @@ type peerConn struct {
 }
 
 // newPeerConn wraps a connection, of which begun was read already.
-func newPeerConn(c *Client, conn *net.TCPConn, begun []byte, slot *connSlot) *peerConn {
+func newPeerConn(c *Client, conn socket, begun []byte, slot *connSlot) *peerConn {
 	// The buffer is small, so that nearly all of a block is read directly to its place.
 	in := bufio.NewReaderSize(io.MultiReader(bytes.NewReader(begun), conn), 2<<10)
 	remote := conn.RemoteAddr().(*net.TCPAddr).AddrPort()
@@ -257,7 +257,7 @@ func (d *Download) holds(b origin.Block) bool {
 func (d *Download) sendBlock(out *blockWriter, b origin.Block) bool {
 	d.fileLock.RLock()
 	defer d.fileLock.RUnlock()
-	if d.closed || writePieceMessage(out, d.data, d.info, b) != nil {
+	if d.closed || d.client.machine.writePieceMessage(out, d.data, d.info, b) != nil {
 		return false
 	}
 	d.uploaded.Add(b.Length)

@@ -51,6 +51,7 @@ type ServerConfig struct {
 // piece, so that every piece is uploaded about once. Its methods are safe for concurrent use.
 type Server struct {
 	logger           *slog.Logger
+	machine          *machine
 	listener         net.Listener
 	rackOf           func(netip.Addr) string
 	domain           func(netip.Addr) string
@@ -79,6 +80,10 @@ type Server struct {
 
 // OpenServer opens the port. The server answers once Run is called; the caller must call Run or Close.
 func OpenServer(c ServerConfig) (*Server, error) {
+	return realMachine(runtime.GOMAXPROCS(0)).openServer(c)
+}
+
+func (m *machine) openServer(c ServerConfig) (*Server, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -97,16 +102,16 @@ func OpenServer(c ServerConfig) (*Server, error) {
 	if c.IsController == nil {
 		c.IsController = func(netip.Addr) bool { return false }
 	}
-	l, err := openPort(c.Listen)
+	l, err := m.listen(c.Listen)
 	if err != nil {
 		return nil, err
 	}
 	s := &Server{logger: c.Logger, listener: l, rackOf: c.Rack, domain: c.Domain, copies: c.IsController, maxPeers: c.MaxPeers, began: time.Now(),
 		scheduler: newUploadScheduler(c.UploadLimit), buffers: newBlockBuffers(), handshakeTimeout: handshakeTimeout, closed: make(chan struct{}), torrents: map[Hash]*originTorrent{}, handshaking: map[net.Conn]struct{}{}}
-	s.isThrottled = c.IsThrottled
+	s.machine, s.isThrottled = m, c.IsThrottled
 	s.limiter = newConnLimiter(c.Allow, s.logger)
 	_, _ = rand.Read(s.id[copy(s.id[:], serverID):]) // it never fails
-	s.hashers = make(chan struct{}, min(runtime.GOMAXPROCS(0), maxHashers))
+	s.hashers = make(chan struct{}, m.hashers)
 	return s, nil
 }
 
@@ -132,7 +137,7 @@ func (s *Server) Run(ctx context.Context) error {
 // Listen opens a port at another address, of either family. run serves it until ctx ends and all its connections are
 // closed.
 func (s *Server) Listen(at netip.AddrPort) (run func(ctx context.Context) error, err error) {
-	l, err := openPort(at)
+	l, err := s.machine.listen(at)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +218,7 @@ func (s *Server) SetSums(h Hash, sums []byte) error {
 	if o == nil {
 		return fmt.Errorf("setting the sums of torrent %s: %w", h, ErrDropped)
 	}
-	verify, err := newPieceVerifier(o.info, sums)
+	verify, err := s.machine.newVerifier(o.info, sums)
 	if err != nil {
 		return fmt.Errorf("setting the sums of blob %s: %w", o.info.Digest.Short(), err)
 	}
@@ -319,7 +324,7 @@ func (s *Server) accept(l net.Listener, running *sync.WaitGroup) {
 			}
 			continue
 		}
-		tcp := conn.(*net.TCPConn) // l is from openPort
+		tcp := conn.(socket)
 		addr := tcp.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 		p := s.limiter.admit(addr, time.Now())
 		if p == nil {
@@ -332,7 +337,7 @@ func (s *Server) accept(l net.Listener, running *sync.WaitGroup) {
 }
 
 // handleConn serves a connection until it is closed.
-func (s *Server) handleConn(conn *net.TCPConn, addr netip.Addr, slot *connSlot) {
+func (s *Server) handleConn(conn socket, addr netip.Addr, slot *connSlot) {
 	hello, raw, ok := s.readHandshake(conn)
 	hash := Hash(hello.Hash)
 	o := s.torrentFor(addr, hash)
@@ -355,7 +360,7 @@ func (s *Server) handleConn(conn *net.TCPConn, addr netip.Addr, slot *connSlot) 
 }
 
 // readHandshake reads the handshake of a connection, and returns its bytes too.
-func (s *Server) readHandshake(conn *net.TCPConn) (hello handshake, raw []byte, ok bool) {
+func (s *Server) readHandshake(conn socket) (hello handshake, raw []byte, ok bool) {
 	s.mu.Lock()
 	select {
 	case <-s.closed:
@@ -396,7 +401,7 @@ func (s *Server) ForwardTo(to *Client) {
 }
 
 // forwardConn passes on a connection whose handshake, hello, was read. It returns false if the client does not want it.
-func (s *Server) forwardConn(hash Hash, conn *net.TCPConn, hello []byte, slot *connSlot) bool {
+func (s *Server) forwardConn(hash Hash, conn socket, hello []byte, slot *connSlot) bool {
 	p := s.forward
 	if p == nil || p.client.torrent(hash) == nil || p.client.ignores(slot.addr) {
 		return false

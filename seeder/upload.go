@@ -42,9 +42,9 @@ type blockSender interface {
 }
 
 // writePieceMessage writes a block of a blob with its header.
-func writePieceMessage(out *blockWriter, blob *blobData, i Info, b origin.Block) error {
+func (m *machine) writePieceMessage(out *blockWriter, blob *blobData, i Info, b origin.Block) error {
 	start, _ := i.Bounds(b.Piece)
-	return out.writeBlock(encodePieceHeader(int64(b.Piece), b.Begin, b.Length), blob, start+b.Begin, int(b.Length))
+	return m.writeBlock(out, encodePieceHeader(int64(b.Piece), b.Begin, b.Length), blob, start+b.Begin, int(b.Length))
 }
 
 func newUploader(out *blockWriter, sender blockSender, scheduler *uploadScheduler, queue *blobQueue) *uploader {

@@ -106,7 +106,7 @@ func (p filePiece) MarkComplete() error {
 // not.
 func (p filePiece) SelfHash() (metainfo.Hash, error) {
 	sum := p.d.info.Sum(p.index)
-	intact, err := p.check()
+	intact, err := p.d.client.machine.checkPiece(p)
 	if !intact {
 		sum[0] = ^sum[0]
 	}
