@@ -221,6 +221,7 @@ func (o *Origin) assign(p *peer, i int) {
 	p.lastServed, p.rack.lastServed = o.serial, o.serial
 	p.rack.assigned++
 	o.pieces[i].assigned++
+	o.pieces[i].lastSpread = o.now
 	o.updatePiece(i)
 	o.updateQueue(p)
 }
@@ -307,7 +308,7 @@ func (o *Origin) unresponsive(p *peer, timeout time.Duration) bool {
 }
 
 const (
-	sweepsPerStarvation = 20                     // how often Tick is needed
+	sweepsPerStarvation = 40                     // how often Tick is needed
 	bitfieldTimeout     = 500 * time.Millisecond // for a peer that does not tell what it has
 	seedLinger          = 5 * time.Second        // how long a complete peer stays while others are not complete
 	keptSeeds           = 8                      // complete peers that stay connected, since they prove that the blob has spread
@@ -341,6 +342,7 @@ func (o *Origin) Tick(now time.Duration) {
 		o.reviewAssignments(p, timeout, waiting)
 		o.updateStarving(p, timeout)
 	}
+	o.repeatStuck()
 	o.allowRepeats(timeout)
 	o.disconnectSeeds()
 }

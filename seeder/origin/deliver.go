@@ -20,6 +20,7 @@ type delivery struct {
 	begun      time.Duration
 	sentBefore int64 // Origin.sent at its start
 	sent       int64 // bytes of the piece, earlier deliveries included
+	lagged     bool  // at any Tick
 }
 
 // delivers reports whether piece i is being delivered to p.
@@ -74,7 +75,7 @@ func (o *Origin) activeDeliveries() int {
 // blocks.
 func (o *Origin) lags(d *delivery) bool {
 	return o.sent-d.sentBefore >= slowFactor*maxDeliveries*o.conf.PieceLength ||
-		o.now-max(d.begun, o.busyAt) >= o.conf.Starvation/2
+		o.now-max(d.begun, o.busyAt) >= min(o.conf.Starvation/2, o.stuckTime())
 }
 
 // updateDelivery ends the delivery to p if it is complete or p requests something else first, and queues p for the next

@@ -222,7 +222,7 @@ func left(t *testing.T, index, origins int) (o *Origin, shown string) {
 	join(o, 0, 1, 2, 3)
 	o.Share(0, 15%max(1, origins), origins)
 	for i := range 16 {
-		o.pieces[i].advertised = 0
+		o.pieces[i].advertised, o.pieces[i].settled = 0, true // without times to a second copy, none is stuck
 		has(t, o, 0, 1, 15-i)
 	}
 	o.lastAdvertised = 0

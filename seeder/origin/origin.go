@@ -55,6 +55,15 @@
 //     anybody: its owner is frozen or cannot upload.
 //   - A peer that starves and got data only from us for 4 R is sent everything: no other peer can reach it.
 //
+// # Stuck pieces
+//
+// On fast links a whole download takes less than R, so the wait for a peer that has died with the only copy of a piece
+// follows the swarm. The same helps if that peer is frozen, very slow, cut off with its rack, or banned by the others.
+// A piece is rare if at most half of the peers have it. A rare piece is stuck if it has not spread for max(1 s, four
+// times the median time to a second copy), while at most a quarter of the advertised pieces are rare. It is then
+// advertised to a peer that is ahead and idle. The repeats are limited to a quarter of an origin's share, until all
+// peers are complete or gone. So a wrong guess, or a peer that lies, costs at most that. On slow links R comes first.
+//
 // # Several origins
 //
 // With Share an origin advertises only the pieces whose index modulo the number of origins is its own, and others only to
@@ -67,7 +76,7 @@
 //
 // # Cost
 //
-// An event takes well under a microsecond with thousands of peers. Join, Leave, Share, Tick (at most twenty times in
+// An event takes well under a microsecond with thousands of peers. Join, Leave, Share, Tick (at most forty times in
 // Starvation) and Stats look at every piece or every peer, never at every pair.
 package origin
 
@@ -214,6 +223,7 @@ type Origin struct {
 	busyAt   time.Duration // when a block was last sent
 	queued   int64         // bytes requested and not sent
 	repeated int
+	unstuck  int // repeats of stuck pieces since the last time that no peer was incomplete
 }
 
 // New returns an Origin without peers that has all pieces and is the only one.
@@ -301,6 +311,7 @@ type piece struct {
 	copies       int32         // connected peers that have it
 	assigned     int32         // peers that are assigned it and not late
 	lastProgress time.Duration // when a peer got it or a part of it
+	lastSpread   time.Duration // when it was last assigned, waited for us, or got a copy beyond the first
 	advertised   time.Duration // when it was first advertised, or never
 	settled      bool          // its time to spread was counted, or it was advertised twice
 	sentWhole    bool          // to one peer
@@ -343,6 +354,9 @@ func (o *Origin) addCopy(i int) {
 			c.settled = true
 			o.spreads.add(o.now - c.advertised)
 		}
+	}
+	if c.copies > 1 {
+		c.lastSpread = o.now
 	}
 	o.abandoned.unset(i)
 	o.updatePiece(i)

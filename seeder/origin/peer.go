@@ -63,6 +63,9 @@ func (o *Origin) Join(now time.Duration, p Peer, inRack string) {
 	if o.peers[p] != nil {
 		return
 	}
+	if len(o.order) == o.seeds {
+		o.unstuck = 0
+	}
 	o.serial++
 	q := &peer{id: p, at: len(o.order), have: newBits(o.conf.Pieces), advertised: newBits(o.conf.Pieces), joined: o.now, lastMessage: o.now,
 		lastGain: o.now, lastFromPeer: o.now, complete: never, penalizedAt: never, lastServed: o.serial, slot: -1}

@@ -1,6 +1,7 @@
 package origin
 
 import (
+	"fmt"
 	"slices"
 	"time"
 )
@@ -11,16 +12,19 @@ func (s *server) checkReveal(l *link, i int) {
 	if l.said[i] {
 		w.failf("node %d is shown piece %d, which it has", l.n.name, i)
 	}
-	incomplete, announced := 0, false
+	incomplete, announced, early := 0, false, ""
 	for _, other := range s.order {
 		incomplete += count(len(other.said) < w.conf.Pieces)
 		announced = announced || other.said[i]
 		if _, open := other.open[i]; open && other != l && w.now-other.shown[i] < r {
-			w.failf("piece %d is shown to node %d %v after node %d", i, l.n.name, w.now-other.shown[i], other.n.name)
+			early = fmt.Sprintf("%v after it was shown to node %d", w.now-other.shown[i], other.n.name)
 		}
 	}
 	if announced && w.now-s.progress[i] < r && !l.alone {
-		w.failf("piece %d is shown again %v after it made progress", i, w.now-s.progress[i])
+		early = fmt.Sprintf("%v after it made progress", w.now-s.progress[i])
+	}
+	if early != "" && !s.mayBeStuck(i) {
+		w.failf("piece %d is shown to node %d %s", i, l.n.name, early)
 	}
 	window := max(1, int(min(w.conf.Window, w.conf.Size/(8*int64(incomplete)))/w.conf.PieceLength))
 	pending, unsent := 1, 1
@@ -33,6 +37,18 @@ func (s *server) checkReveal(l *link, i int) {
 	if unsent > window || pending > window+1 {
 		w.failf("node %d is shown %d pieces, %d of them unsent, with a window of %d", l.n.name, pending, unsent, window)
 	}
+}
+
+// mayBeStuck reports whether a piece may be shown again before R has passed, and counts it. At most half of the nodes
+// have it, none was shown it or got a further copy for a second, and at most a quarter of the pieces were so repeated.
+func (s *server) mayBeStuck(i int) bool {
+	copies, last := 0, time.Duration(0)
+	for _, l := range s.order {
+		copies += count(l.said[i])
+		last = max(last, l.shown[i])
+	}
+	s.stuck++
+	return 2*copies <= len(s.order) && s.w.now-max(last, s.spread[i]) >= time.Second && 4*s.stuck < s.w.conf.Pieces+4
 }
 
 // despair notes who gained nothing but from the origin for so long that everything is allowed it.
@@ -83,6 +99,9 @@ func (l *link) say(i int) {
 		return
 	}
 	w := l.s.w
+	if slices.ContainsFunc(l.s.order, func(other *link) bool { return other.said[i] }) {
+		l.s.spread[i] = w.now
+	}
 	l.said[i] = true
 	if _, ours := l.open[i]; !ours {
 		l.fed, l.alone = w.now, false

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"time"
 )
 
@@ -52,8 +53,10 @@ type server struct {
 	live      bool
 	links     map[Peer]*link
 	order     []*link
-	progress  []time.Duration // of each piece, as the rule defines it
-	sentWhole []int           // by piece, times
+	progress  []time.Duration       // of each piece, as the rule defines it
+	sentWhole []int                 // by piece, times
+	spread    map[int]time.Duration // when a piece last got a copy beyond the first
+	stuck     int                   // pieces that were shown again early, since all nodes were last complete
 }
 
 type link struct {
@@ -73,6 +76,7 @@ func newWorld(c Config, origins int, seed uint64) *world {
 	w := &world{conf: c, rnd: rand.New(rand.NewPCG(seed, 1)), step: c.Starvation / 20, rate: 64}
 	for range origins {
 		s := &server{w: w, live: true, links: map[Peer]*link{}, progress: make([]time.Duration, c.Pieces), sentWhole: make([]int, c.Pieces)}
+		s.spread = map[int]time.Duration{}
 		s.o, _ = New(c)
 		s.twin, _ = New(c)
 		w.origins = append(w.origins, s)
@@ -129,6 +133,9 @@ func (w *world) arrive(n *node) {
 
 func (s *server) connect(n *node) {
 	w := s.w
+	if !slices.ContainsFunc(s.order, func(l *link) bool { return len(l.said) < w.conf.Pieces }) {
+		s.stuck = 0
+	}
 	w.next++
 	l := &link{s: s, n: n, id: w.next, said: map[int]bool{}, shown: map[int]time.Duration{}, open: map[int]int64{}, fed: w.now}
 	s.links[l.id] = l
