@@ -95,7 +95,7 @@ func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 		Blobs:            blobs,
 		Journal:          s.journal,
 		Enrolled:         new(observe.Enrollments),
-		Tracker:          tracker.New(oneDomain),
+		Tracker:          tracker.New(oneDomain, func() int { return 1 }),
 		Allowlist:        tracker.NewAllowlist(get, now),
 		Reach:            netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
 		Authority:        s.keys.authority,
@@ -125,7 +125,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	first := report(root, 0, false)
 	got, err := a.Report(t.Context(), requestOf("n2", from), first)
 	must(t, err)
-	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != tracker.ReportInterval(0, 1) ||
+	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != tracker.ReportInterval(0, 1, false) ||
 		got.Seeding.NodeUpload != 1<<20 {
 		t.Errorf("the first of a cold image: %+v, want both controllers", got)
 	}
@@ -135,7 +135,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	known := first
 	known.Swarm.Allowlist = got.Allowlist.ID
 	got, err = a.Report(t.Context(), requestOf("n2", from), known)
-	if err != nil || got.Allowlist != nil || got.Interval != tracker.ReportInterval(1, 1) {
+	if err != nil || got.Allowlist != nil || got.Interval != tracker.ReportInterval(1, 1, false) {
 		t.Errorf("one with the roster is told %v, to ask again after %s, %v", got.Allowlist, got.Interval, err)
 	}
 	got, err = a.Report(t.Context(), requestOf("n1", netip.MustParseAddrPort("10.0.0.9:4000")), first)
@@ -342,7 +342,7 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 		t.Errorf("it is in rack %q", rack)
 	}
 	swarms := swarmsOf(a, a.Now)
-	swarms.Tracker = tracker.New(oneDomain) // which has no report of the node
+	swarms.Tracker = tracker.New(oneDomain, func() int { return 1 }) // which has no report of the node
 	view, err := swarms.Swarm(fleet.ImageRef{Name: "debian"})
 	must(t, err)
 	if !slices.ContainsFunc(view.Racks, func(r tracker.SwarmRack) bool { return r.Name == "r9" && r.Nodes == 1 }) {

@@ -207,7 +207,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		return err
 	}
 	s.seeder.ForwardTo(s.fetcher)
-	s.tracker = tracker.New(s.allowlist.DomainOf)
+	s.tracker = tracker.New(s.allowlist.DomainOf, s.allowlist.Controllers)
 	for _, b := range s.journal.Latest() {
 		s.tracker.NoteAgent(b.Swarm, time.Now())
 	}

@@ -168,6 +168,7 @@ type Request struct {
 	Complete  bool   // it has everything
 	Starving  bool   // it has verified nothing for a while
 	Receiving bool   // it has verified something within the last seconds, or has just begun
+	First     bool   // it has had no response yet
 }
 
 // A Response lists the peers of a node.
@@ -199,7 +200,7 @@ func (g *Graph) PeersFor(q Request) Response {
 	if all := g.far[0].order; len(all) <= fullMesh {
 		p.addAll(all)
 	} else {
-		p.addNeighbours(q.Starving)
+		p.addNeighbours(q)
 		p.addComplete()
 	}
 	a := Response{Origin: q.Starving || len(p.peers) == 0 || g.needsOrigin(p) && !(q.Receiving && g.seedsSuffice())}
@@ -216,7 +217,7 @@ func (g *Graph) PeersFor(q Request) Response {
 // Neighbours returns the neighbours of a node on the rings, those in its rack first.
 func (g *Graph) Neighbours(q Request) (neighbours []netip.AddrPort) {
 	p := g.selectionFor(q)
-	p.addNeighbours(false)
+	p.addNeighbours(Request{})
 	for _, peer := range p.peers {
 		neighbours = append(neighbours, g.members[peer].addr)
 	}
@@ -288,18 +289,33 @@ func (p *selection) addAll(ring []ringEntry) {
 	}
 }
 
-// addNeighbours adds neighbours on the rings.
-func (p *selection) addNeighbours(starving bool) {
+// addNeighbours adds neighbours on the rings. A first response has only two in other racks, if it has any in the node's
+// own. When a cluster is switched on, the graph lacks most of a rack at first. The nodes that follow connect to this
+// one too, which doubles its peers.
+func (p *selection) addNeighbours(q Request) {
 	for i := range p.near {
 		p.addAdjacent(&p.near[i])
+	}
+	if q.First && !q.Starving && len(p.peers) > 0 {
+		p.addRemote(&p.far[0])
+		p.fillFromRack()
+		return
 	}
 	for i := range p.far {
 		p.addRemote(&p.far[i])
 	}
 	for i := range p.spare {
-		if starving || len(p.peers) < enoughPeers {
+		if q.Starving || len(p.peers) < enoughPeers {
 			p.addAdjacent(&p.spare[i])
 		}
+	}
+}
+
+// fillFromRack adds further members of the node's rack, until it has enough peers.
+func (p *selection) fillFromRack() {
+	s := p.near[0].position(p.hash, p.rack, p.self)
+	for k := 2; k <= min(len(s.circle), enoughPeers) && len(p.peers) < enoughPeers; k++ {
+		p.add(s.step(k))
 	}
 }
 

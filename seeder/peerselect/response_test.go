@@ -330,3 +330,29 @@ func TestACanaryFeedsTheNextWave(t *testing.T) {
 		}
 	}
 }
+
+func TestFirstPeersAreMostlyInTheRack(t *testing.T) {
+	for name, c := range map[string]struct {
+		racks             int
+		request           Request
+		leastFar, mostFar int
+	}{
+		"a member of a large rack":     {10, Request{Name: "n0003", First: true}, 1, 2},
+		"a node that is no member yet": {10, Request{Name: "new", Rack: "r03", First: true}, 1, 2},
+		"a member of a rack of two":    {200, Request{Name: "n0003", First: true}, 1, 2},
+		"the first node of its rack":   {3, Request{Name: "new", Rack: "r03", First: true}, enoughPeers - 2, MaxPeers},
+		"a node that starves":          {10, Request{Name: "n0003", First: true, Starving: true}, 4, MaxPeers},
+		"a later response":             {10, Request{Name: "n0003"}, 3, MaxPeers},
+	} {
+		members := even(400, c.racks)
+		peers, far := New(members, 6).PeersFor(c.request).Peers, 0
+		for _, m := range members {
+			if m.Rack != "r03" && slices.Contains(peers, m.Addr) {
+				far++
+			}
+		}
+		if far < c.leastFar || far > c.mostFar {
+			t.Errorf("%s: %d of %d peers are in other racks, want %d to %d", name, far, len(peers), c.leastFar, c.mostFar)
+		}
+	}
+}

@@ -76,6 +76,12 @@ func (r *Allowlist) IsController(a netip.Addr) bool {
 	return slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == a })
 }
 
+// Controllers returns how many controllers the cluster has.
+func (r *Allowlist) Controllers() int {
+	cluster, _ := r.state().Cluster()
+	return len(cluster.Controllers)
+}
+
 // routedIPv6 is the domain of all routed IPv6 networks. No network can have this name.
 const routedIPv6 = "routed IPv6"
 

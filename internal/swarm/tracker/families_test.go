@@ -42,7 +42,7 @@ func TestANodeGetsTheAllowlistOfItsFamily(t *testing.T) {
 
 func TestANodeGetsOnlySeedsOfItsFamily(t *testing.T) {
 	t.Parallel()
-	table := New(allowlistOf(changed(t, initialised(t), fleet.Put(routed4, routed6))).DomainOf)
+	table := New(allowlistOf(changed(t, initialised(t), fleet.Put(routed4, routed6))).DomainOf, oneController)
 	now, agent := time.Now(), fleet.Digest{7}
 	seed, seeding := netip.MustParseAddrPort("[fd00::2]:7602"), report(theImage, 4, true)
 	seeding.Swarm.Agent = agent

@@ -41,7 +41,7 @@ func newShow(t *testing.T) *show {
 	must(t, err)
 	s := &show{root: v.Root.Digest, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
 	addresses := NewAllowlist(func() fleet.State { return state }, func() time.Time { return s.now })
-	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain), Allowlist: addresses,
+	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain, oneController), Allowlist: addresses,
 		Now: addresses.now,
 		Observed: func(state fleet.State) nodestate.Observations {
 			return nodestate.New(nodestate.NewRoster(state, state.ResolveAll()), nodestate.Source{Now: s.now, Latest: s.boots})

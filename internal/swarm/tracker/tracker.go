@@ -19,16 +19,17 @@ import (
 
 // Intervals between a node's reports, and how long a report is valid.
 const (
-	fetchReportInterval = 2 * time.Second  // between reports of a node that fetches
-	seedReportInterval  = 22 * time.Second // between reports of a node that seeds; with the jitter of agents 16 to 24 s
-	FetchTimeout        = 7 * time.Second  // of nodes that fetch: three missed reports
-	SeedTimeout         = 90 * time.Second // of nodes that seed: three missed reports
-	receivingFor        = 4 * time.Second  // after a verified byte; see peerselect.Request
-	starvingAfter       = 10 * time.Second // without a verified byte, a node gets the origin as a peer in any case
-	forgetAfter         = 10 * time.Minute
-	sweepInterval       = time.Minute
-	maxSnapshots        = 64
-	rateWeight          = 0.3 // of the latest report in a node's rate
+	fetchReportInterval    = 2 * time.Second  // between reports of a node that fetches
+	maxFetchReportInterval = 6 * time.Second  // the same in a large swarm: see calmInterval
+	seedReportInterval     = 22 * time.Second // between reports of a node that seeds; with the jitter of agents 16 to 24 s
+	FetchTimeout           = 7 * time.Second  // of nodes that fetch: three missed reports; longer in a large swarm
+	SeedTimeout            = 90 * time.Second // of nodes that seed: three missed reports
+	receivingFor           = 4 * time.Second  // after a verified byte; see peerselect.Request
+	starvingAfter          = 10 * time.Second // without a verified byte, a node gets the origin as a peer in any case
+	forgetAfter            = 10 * time.Minute
+	sweepInterval          = time.Minute
+	maxSnapshots           = 64
+	rateWeight             = 0.3 // of the latest report in a node's rate
 )
 
 // How long the graph of a swarm is used. See GraphExpired.
@@ -54,22 +55,33 @@ const largeSwarm = 1000
 
 // ReportInterval returns when a node that fetches a blob reports again, after so many earlier responses in a swarm of
 // so many members. The first intervals are short, since nodes that started at about the same time may not know each
-// other yet. Agents accept no less than 500 ms.
-func ReportInterval(responses, members int) time.Duration {
+// other yet. Agents accept no less than 500 ms. progressed is whether the node has more than at its last report.
+func ReportInterval(responses, members int, progressed bool) time.Duration {
 	first := []time.Duration{500 * time.Millisecond, time.Second}
 	if members > largeSwarm {
 		first = []time.Duration{maxGraphAge + 100*time.Millisecond} // the graph has the node by then
 	}
-	if responses < len(first) {
+	switch {
+	case responses < len(first):
 		return first[responses]
+	case progressed:
+		return calmInterval(members)
 	}
 	return fetchReportInterval
+}
+
+// calmInterval returns the interval of a node whose download goes well. It grows with the swarm, so that all its nodes
+// together send a thousand reports a second. With the jitter of agents it stays below starvingAfter, from which a node
+// is shown as stalled.
+func calmInterval(members int) time.Duration {
+	return min(max(fetchReportInterval, time.Duration(members)*time.Millisecond), maxFetchReportInterval)
 }
 
 // A Tracker records which node holds or fetches which blob, from the nodes' reports to any controller, and assigns
 // peers to nodes. This is soft state. Its methods are safe for concurrent use.
 type Tracker struct {
-	domain func(netip.Addr) string // as seeder.ServerConfig has it
+	domain      func(netip.Addr) string // as seeder.ServerConfig has it
+	controllers func() int
 
 	mu        sync.Mutex
 	nodes     map[string]trackedNode               // in the swarms of the images that they run
@@ -77,6 +89,7 @@ type Tracker struct {
 	swarms    map[fleet.Digest]map[string]struct{} // nodes by the blob that they hold or fetch
 	swept     time.Time                            // when sweep last ran
 	snapshots map[fleet.Digest]*swarmSnapshot
+	grants    map[swarmPart]map[string]bool // the nodes to which this tracker has given the origin
 	agents    map[netip.AddrPort]agentSource
 	oldAgent  time.Time // when an agent that serves no long requests last ran; see MaxRequest
 }
@@ -96,18 +109,22 @@ type trackedNode struct {
 	rack         string
 	bootID       string
 	swarm        fleet.SwarmReport
-	lastSeen     time.Time // when it reported
-	lastProgress time.Time // when it last had more of the image
-	rate         float64   // bytes per second
-	responses    int       // that this controller has sent it while it fetched the blob
+	lastSeen     time.Time     // when it reported
+	lastProgress time.Time     // when it last had more of the image
+	rate         float64       // bytes per second
+	grace        time.Duration // beyond FetchTimeout, for the longer intervals of a large swarm
+	responses    int           // that this controller has sent it while it fetched the blob
 }
 
 // New returns a Tracker that knows no node. Nodes get only peers of their own domain: see Allowlist.DomainOf.
-func New(domain func(netip.Addr) string) *Tracker {
+// controllers returns how many trackers the cluster has.
+func New(domain func(netip.Addr) string, controllers func() int) *Tracker {
 	return &Tracker{domain: domain, nodes: map[string]trackedNode{}, swarms: map[fleet.Digest]map[string]struct{}{},
-		next:      map[string]trackedNode{},
-		snapshots: map[fleet.Digest]*swarmSnapshot{},
-		agents:    map[netip.AddrPort]agentSource{}}
+		controllers: controllers,
+		grants:      map[swarmPart]map[string]bool{},
+		next:        map[string]trackedNode{},
+		snapshots:   map[fleet.Digest]*swarmSnapshot{},
+		agents:      map[netip.AddrPort]agentSource{}}
 }
 
 // Report records a node's report. The node is in rack and speaks BitTorrent at addr.
@@ -175,6 +192,7 @@ func (t *Tracker) MaxRequest(now time.Time) int64 {
 func (t *Tracker) record(table map[string]trackedNode, node string, p trackedNode, now time.Time) {
 	old, known := table[node]
 	p.lastProgress = p.lastSeen
+	p.grace = 3 * (calmInterval(len(t.swarms[p.swarm.Blob])) - fetchReportInterval)
 	if known && old.bootID == p.bootID && old.swarm.Blob == p.swarm.Blob {
 		p.responses = old.responses
 		p.rate = old.rateWith(p)
@@ -255,6 +273,7 @@ func (t *Tracker) sweep(now time.Time) {
 			t.endPrefetch(name)
 		}
 	}
+	t.sweepGrants(now)
 }
 
 // alive reports whether a node has reported lately.
@@ -262,7 +281,7 @@ func (p trackedNode) alive(now time.Time) bool {
 	if p.swarm.Complete {
 		return now.Sub(p.lastSeen) < SeedTimeout
 	}
-	return now.Sub(p.lastSeen) < FetchTimeout
+	return now.Sub(p.lastSeen) < FetchTimeout+p.grace
 }
 
 // IsRunning reports whether a live node runs or fetches a root, even if it does not seed it.
@@ -420,13 +439,22 @@ func (t *Tracker) respond(
 	t.mu.Lock()
 	p := table[node]
 	t.mu.Unlock()
-	idle := now.Sub(p.lastProgress)
-	answer := t.graph(swarm.Blob, t.domain(p.addr.Addr()), now).PeersFor(peerselect.Request{
-		Name: node, Rack: p.rack, Starving: idle > starvingAfter, Receiving: idle < receivingFor,
-	})
+	idle, part := now.Sub(p.lastProgress), swarmPart{swarm.Blob, t.domain(p.addr.Addr())}
+	request := peerselect.Request{
+		Name:      node,
+		Rack:      p.rack,
+		Starving:  idle > starvingAfter,
+		Receiving: idle < receivingFor,
+		First:     p.responses == 0,
+	}
+	answer := t.graph(part.blob, part.domain, now).PeersFor(request)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	interval := ReportInterval(p.responses, len(t.swarms[swarm.Blob]))
+	if answer.Origin && !request.Starving && len(answer.Peers) > 0 {
+		answer.Origin = t.grantOrigin(part, node, request.First, now)
+	}
+	progressed := p.swarm.Have > 0 && p.lastProgress.Equal(p.lastSeen)
+	interval := ReportInterval(p.responses, len(t.swarms[swarm.Blob]), progressed)
 	if p, known := table[node]; known {
 		p.responses++
 		table[node] = p

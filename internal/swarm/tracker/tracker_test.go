@@ -26,6 +26,8 @@ func report(d fleet.Digest, have int64, complete bool) fleet.Report {
 // oneDomain has all addresses in one part of the network.
 func oneDomain(netip.Addr) string { return "" }
 
+func oneController() int { return 1 }
+
 func swarmPort(host byte) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, 0, host}), 7602)
 }
@@ -45,7 +47,7 @@ func aliveMember(m peerselect.Member) bool { return m.Alive }
 
 func TestWhoIsInASwarm(t *testing.T) {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	table.Report("fetches", "r1", swarmPort(1), report(theImage, 10, false), start)
 	table.Report("seeds", "r1", swarmPort(2), report(theImage, 100, true), start)
 	table.Report("moved-on", "r1", swarmPort(7), report(theImage, 100, true), start)
@@ -71,7 +73,7 @@ func TestWhoIsInASwarm(t *testing.T) {
 
 func TestNobodyIsToldOfNodesThatGiveNothingOn(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	for name, ended := range map[string]bool{"a": true, "b": false, "c": true} {
 		r := report(theImage, 100, true)
 		r.Swarm.Paused, r.Swarm.Ended = "a job runs", ended
@@ -94,7 +96,7 @@ func TestNobodyIsToldOfNodesThatGiveNothingOn(t *testing.T) {
 // TestANodeThatGivesNothingOnRunsItsImage keeps what nodes run on the controllers' disks.
 func TestANodeThatGivesNothingOnRunsItsImage(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	r := report(theImage, 100, true)
 	r.Swarm.Ended = true
 	table.Report("a", "r1", swarmPort(1), r, now)
@@ -115,7 +117,7 @@ func TestANodeThatGivesNothingOnRunsItsImage(t *testing.T) {
 
 func TestTheOriginIsForColdImagesAndForWhoStarves(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	ask := func(have int64) peerselect.Response {
 		r := report(theImage, have, false)
 		table.Report("n9", "r1", swarmPort(9), r, now)
@@ -150,7 +152,7 @@ func TestTheOriginIsForColdImagesAndForWhoStarves(t *testing.T) {
 
 func TestWhoSendsNothingWarmsNoImage(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	for i := range byte(10) {
 		r := report(theImage, 100, true)
 		if i > 0 {
@@ -173,7 +175,7 @@ func TestWhoSendsNothingWarmsNoImage(t *testing.T) {
 // TestWhoeverAsksAfterTheFirstIsToldOfThem has a cluster switched on within the time that a table stays.
 func TestWhoeverAsksAfterTheFirstIsToldOfThem(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	named := map[netip.AddrPort]int{}
 	for i := range 400 {
 		name, r := fmt.Sprint("n", i), report(theImage, 0, false)
@@ -195,7 +197,7 @@ func TestWhoeverAsksAfterTheFirstIsToldOfThem(t *testing.T) {
 
 func TestAPeersRateAndProgressFollowItsReports(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	tell := func(after time.Duration, boot string, have int64) trackedNode {
 		now = now.Add(after)
 		r := report(theImage, have, false)
@@ -229,7 +231,7 @@ func TestAPeersRateAndProgressFollowItsReports(t *testing.T) {
 
 func TestSwarmsThatAreAskedForAreKeptInBoundedNumber(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	for i := range 10 * maxSnapshots {
 		r := report(fleet.Digest{1, byte(i), byte(i >> 8)}, 0, false)
 		table.Report("liar", "r1", swarmPort(1), r, now)
@@ -245,7 +247,7 @@ func TestSwarmsThatAreAskedForAreKeptInBoundedNumber(t *testing.T) {
 func BenchmarkAnswer(b *testing.B) {
 	const nodes = 5000
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	names, racks, addrs := make([]string, nodes), make([]string, nodes), make([]netip.AddrPort, nodes)
 	for i := range nodes {
 		names[i], racks[i] = fmt.Sprintf("n%04d", i), fmt.Sprintf("r%d", i/40)
@@ -270,7 +272,7 @@ func BenchmarkAnswer(b *testing.B) {
 // TestPeersAreNamedWhomTheyReach has complete nodes that a node of another network cannot call.
 func TestPeersAreNamedWhomTheyReach(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(func(a netip.Addr) string { return fmt.Sprint(a.As4()[3] / 100) })
+	table := New(func(a netip.Addr) string { return fmt.Sprint(a.As4()[3] / 100) }, oneController)
 	for host := range byte(10) {
 		table.Report(fmt.Sprint("whole", host), "", swarmPort(1+host), report(theImage, 100, true), now)
 	}
@@ -290,7 +292,7 @@ func TestPeersAreNamedWhomTheyReach(t *testing.T) {
 
 func TestNodesSendTheAgentInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := New(oneDomain)
+		table := New(oneDomain, oneController)
 		var plan fleet.BootPlan
 		plan.Node.Name, plan.Node.Rack, plan.Version.Root.Digest, plan.Version.Agent = "boots", "r1", theImage, fleet.Digest{7}
 		want := func(when string, peers ...netip.AddrPort) {
@@ -322,7 +324,7 @@ func TestNodesSendTheAgentInTurn(t *testing.T) {
 
 func TestWholeMembersAreSources(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	table.Report("whole", "", swarmPort(1), report(theImage, 100, true), now)
 	table.Report("fetches", "", swarmPort(2), report(theImage, 10, false), now)
 	table.Report("silent", "", swarmPort(3), report(theImage, 100, true), now.Add(-SeedTimeout))
@@ -346,7 +348,7 @@ func TestTheFirstAnswerHasTheOriginAndAllEarlierNodes(t *testing.T) {
 		"new nodes":                 func(*Tracker, int) {},
 		"nodes that were power-cut": func(table *Tracker, i int) { start(table, i, "b0", now.Add(-time.Minute)) },
 	} {
-		table := New(oneDomain)
+		table := New(oneDomain, oneController)
 		for i := range nodes {
 			before(table, i)
 		}
@@ -359,7 +361,7 @@ func TestTheFirstAnswerHasTheOriginAndAllEarlierNodes(t *testing.T) {
 }
 
 func TestOfTwoNodesThatStartAtOnceOneGetsTheOther(t *testing.T) {
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	var answers [4]peerselect.Response
 	var all sync.WaitGroup
 	for i := range answers {
@@ -383,7 +385,7 @@ func TestANodeReportsSoonerAtFirst(t *testing.T) {
 		3:          {500 * ms, 1000 * ms, 2000 * ms, 2000 * ms},
 		largeSwarm: {600 * ms, 2000 * ms, 2000 * ms, 2000 * ms},
 	} {
-		table := New(oneDomain)
+		table := New(oneDomain, oneController)
 		for i := range others {
 			start(table, 1+i, "b1", now)
 		}
@@ -403,7 +405,7 @@ func TestANodeReportsSoonerAtFirst(t *testing.T) {
 func TestAStormBuildsFewGraphs(t *testing.T) {
 	const nodes, over = 10_000, 2 * time.Second
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	var last *peerselect.Graph
 	work := 0
 	for i := range nodes {
@@ -421,7 +423,7 @@ func TestAStormBuildsFewGraphs(t *testing.T) {
 
 func TestANodeThatPrefetchesIsInTwoSwarms(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	prefetching := func(next fleet.SwarmReport) fleet.Report {
 		r := report(theImage, 100, true)
 		r.Prefetch.Swarm = next
@@ -451,7 +453,7 @@ func TestANodeThatPrefetchesIsInTwoSwarms(t *testing.T) {
 
 func TestRequestsAreLongOnlyWhileAllAgentsServeThem(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	check := func(when string, after time.Duration, want int64) {
 		t.Helper()
 		if got := table.MaxRequest(now.Add(after)); got != want {
@@ -472,7 +474,7 @@ func TestRequestsAreLongOnlyWhileAllAgentsServeThem(t *testing.T) {
 // TestAWaveIsFedByTheWaveBeforeAsSoonAsThatReports has all reports arrive within the lifetime of one graph.
 func TestAWaveIsFedByTheWaveBeforeAsSoonAsThatReports(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := New(oneDomain)
+	table := New(oneDomain, oneController)
 	ask := func(host byte, complete bool) peerselect.Response {
 		name, r := fmt.Sprint("n", host), report(theImage, 0, complete)
 		table.Report(name, "r1", swarmPort(host), r, now)
@@ -490,5 +492,28 @@ func TestAWaveIsFedByTheWaveBeforeAsSoonAsThatReports(t *testing.T) {
 			ask(host, true)
 		}
 		first += size
+	}
+}
+
+func TestANodeOfALargeSwarmReportsLessOftenWhileItProgresses(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for members, want := range map[int]time.Duration{2000: 2 * time.Second, 4000: 4 * time.Second, 10_000: 6 * time.Second} {
+		table, at := New(oneDomain, oneController), now
+		for i := range members {
+			table.Report(fmt.Sprint("n", i), "", swarmPort(1), report(theImage, 0, false), now)
+		}
+		ask := func(have int64) time.Duration {
+			at = at.Add(time.Second)
+			table.Report("n0", "", swarmPort(2), report(theImage, have, false), at)
+			_, interval := table.Respond("n0", report(theImage, have, false), at)
+			return interval
+		}
+		ask(0)
+		if got := []time.Duration{ask(1), ask(1), ask(2)}; !slices.Equal(got, []time.Duration{want, 2 * time.Second, want}) {
+			t.Errorf("%d members: intervals %v with, without and with progress; want %s with it", members, got, want)
+		}
+		if !table.nodes["n0"].alive(at.Add(3*want)) || table.nodes["n0"].alive(at.Add(4*want)) {
+			t.Errorf("%d members: the node is not overdue after three missed reports", members)
+		}
 	}
 }
