@@ -70,12 +70,13 @@ type Download struct {
 	wantMore                           chan struct{}  // signalled when wanted has grown
 
 	mu          sync.Mutex
-	have        []bool      // verified pieces
-	requested   []int       // by piece: pending requests
-	lastRequest []time.Time // by piece: when a block of it was last requested
-	wanted      int         // number of leading pieces that the library is to download: see extendWanted
-	missing     int         // number of pieces that are not verified
-	bytes       int64       // verified
+	have        []bool              // verified pieces
+	requested   []int               // by piece: pending requests
+	lastRequest []time.Time         // by piece: when a block of it was last requested
+	lastAsked   []*torrent.PeerConn // by piece, until it is verified: the peer of that request
+	wanted      int                 // number of leading pieces that the library is to download: see extendWanted
+	missing     int                 // number of pieces that are not verified
+	bytes       int64               // verified
 	first       time.Time
 	failure     error
 	changed     chan struct{} // closed and replaced whenever a piece is verified
@@ -110,6 +111,7 @@ func newDownload(c *Client, i Info, h Hash, file File) *Download {
 		have:        make([]bool, i.Pieces()),
 		requested:   make([]int, i.Pieces()),
 		lastRequest: make([]time.Time, i.Pieces()),
+		lastAsked:   make([]*torrent.PeerConn, i.Pieces()),
 		missing:     i.Pieces(),
 		changed:     make(chan struct{}),
 		offset:      rand.IntN(i.Pieces()),

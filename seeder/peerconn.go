@@ -111,6 +111,9 @@ func (c *peerConn) readHandshake() error {
 	if d == nil {
 		return fmt.Errorf("unknown torrent %s", hello.Hash)
 	}
+	if c.slot != nil && d.isFull() {
+		return errors.New("too many peers")
+	}
 	out, err := newBlockWriter(c.tcp, c.client.buffers)
 	if err != nil {
 		return err

@@ -145,6 +145,14 @@ func (d *Download) addPeer(p *torrent.PeerConn, addr netip.AddrPort) bool {
 	return same < maxConnsPerAddr
 }
 
+// isFull reports whether an incomplete download has as many peers as it may. It then refuses others. The library would
+// make room by closing a dialed connection, and if that is a controller's, the controller sends its pieces again.
+func (d *Download) isFull() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.missing > 0 && len(d.peers) >= d.client.maxPeers
+}
+
 // applyHandshake records the listen port of a peer, and how many requests it accepts. The connection may be closed
 // already.
 func (d *Download) applyHandshake(p *torrent.PeerConn, m *peerproto.ExtendedHandshakeMessage) {
@@ -225,7 +233,7 @@ func (d *Download) countRequests(p *torrent.PeerConn, piece, n int) {
 	defer d.mu.Unlock()
 	d.requested[piece] += n
 	if n > 0 {
-		d.lastRequest[piece] = time.Now()
+		d.lastRequest[piece], d.lastAsked[piece] = time.Now(), p
 	}
 	c := d.peers[p]
 	if c == nil {
@@ -251,14 +259,14 @@ func (d *Download) countBytes(from netip.Addr, n int64) {
 	}
 }
 
-// enoughPeers is how many of its named peers a download must be connected to before it disconnects others. Swarms of 48
-// nodes were measured to need six to ten.
+// enoughPeers is how many peers must be named before a download disconnects others. Swarms of 48 nodes were measured
+// to need six to ten.
 const enoughPeers = 8
 
 // Prune disconnects peers that this node dialed and that are not in named, the latest answer of a controller. Complete
-// peers and controllers stay, and nothing happens with fewer than enoughPeers named peers. Nodes share their upload
-// evenly among peers: when a cluster is switched on, the first nodes would otherwise keep 29 peers and the last ones 8,
-// and the last one would finish much later than the median.
+// peers and controllers stay. Nothing happens with fewer than enoughPeers named peers, or fewer than half that many of
+// them connected. Nodes share their upload evenly among peers: when a cluster is switched on, the first nodes would
+// otherwise keep 24 peers and the last ones 8, and the last one would finish much later than the median.
 func (d *Download) Prune(named []netip.AddrPort) {
 	keep := make(map[netip.AddrPort]bool, len(named))
 	for _, p := range named {
@@ -288,7 +296,7 @@ func (d *Download) surplus(keep map[netip.AddrPort]bool) []*torrent.PeerConn {
 			surplus = append(surplus, p)
 		}
 	}
-	if kept < enoughPeers {
+	if len(keep) < enoughPeers || kept < enoughPeers/2 {
 		return nil
 	}
 	return surplus

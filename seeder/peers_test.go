@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -168,6 +169,23 @@ func TestPeersAreKeptWhileFewAreNamed(t *testing.T) {
 	}
 }
 
+func TestPeersAreLetGoOnceHalfOfEnoughNamedOnesAreConnected(t *testing.T) {
+	caller, called := company(t, enoughPeers)
+	named := func(connected int) []netip.AddrPort {
+		list := addresses(called[:connected])
+		for port := range uint16(enoughPeers - connected) {
+			list = append(list, netip.AddrPortFrom(originAddr, 1+port))
+		}
+		return list
+	}
+	caller.Prune(named(enoughPeers/2 - 1))
+	if n := caller.Progress().Peers; n != enoughPeers {
+		t.Errorf("%d peers are left of %d", n, enoughPeers)
+	}
+	caller.Prune(named(enoughPeers / 2))
+	connected(t, caller, enoughPeers/2)
+}
+
 func TestWhoCalledIsNotHungUpOn(t *testing.T) {
 	called, others := company(t, enoughPeers)
 	info, ref := testInfo(t, testBlob(4<<20))
@@ -293,4 +311,26 @@ func (n node) choked() bool {
 		}
 	}
 	return len(n.peers) > 0
+}
+
+func TestAFullDownloadKeepsThePeersThatItDialed(t *testing.T) {
+	blob := testBlob(1 << 20)
+	info, ref := testInfo(t, blob)
+	n := fetchWith(t, Config{Listen: netip.MustParseAddrPort("127.0.0.2:0"), MaxPeers: 2}, info, ref)
+	n.AddPeers(addresses([]node{fetch(t, 3, info, ref), fetch(t, 4, info, ref)}))
+	connected(t, n, 2)
+	before := n.connectedTo()
+	dialer := callFrom(5)
+	conn, err := dialer.Dial("tcp", n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_, _ = conn.Write(openRogue(t, 5, info, blob).handshake())
+	if _, _, err := readHandshake(conn); err == nil {
+		t.Error("a third peer is answered")
+	}
+	if after := n.connectedTo(); !maps.Equal(before, after) {
+		t.Errorf("connected to %v, want still to %v", after, before)
+	}
 }

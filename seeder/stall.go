@@ -16,6 +16,8 @@ const (
 	minStallTimeout = 5 * time.Second
 	// maxStallTimeout is the most. A controller always has that much, since it serves more peers, and under a limit.
 	maxStallTimeout = 20 * time.Second
+	// minBlockingTime is the least time for which a peer may hold a request that an idle peer could serve.
+	minBlockingTime = time.Second
 	// maxRejected is how many requests a peer may reject between two blocks. A paused node rejects pending requests,
 	// and a damaged piece is rejected once.
 	maxRejected = 4
@@ -165,12 +167,31 @@ func (d *Download) ignoreNobody() {
 // rerequest makes the library offer late pieces to idle peers. By itself it chooses a peer's requests only when the
 // peer sends something, and not even then if that arrives together with a rejection.
 func (d *Download) rerequest(now time.Time) {
-	since := now.Add(-d.stealGrace())
-	idle := d.idle(now.Add(-monitorInterval))
-	for _, piece := range heldBy(idle, d.late(since)) {
+	grace := d.stealGrace()
+	pieces := heldBy(d.idle(now.Add(-monitorInterval)), d.late(now.Add(-grace)))
+	for _, p := range d.blocking(pieces, now.Add(-max(minBlockingTime, 2*grace))) {
+		d.client.logger.Debug("disconnected peer that holds up a piece", "peer", addrOf(&p.Peer).Addr())
+		_ = p.Close() // it always returns nil
+	}
+	for _, piece := range pieces {
 		d.torrent.CancelPieces(piece, piece+1) // which leaves its pending requests as they are
 		d.torrent.DownloadPieces(piece, piece+1)
 	}
+}
+
+// blocking returns the nodes that were last asked for any of some pieces, and have sent no block since a time. The
+// library does not move the last request of a peer to one that has been idle for longer.
+func (d *Download) blocking(pieces []int, since time.Time) (peers []*torrent.PeerConn) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, piece := range pieces {
+		p := d.lastAsked[piece]
+		c := d.peers[p]
+		if c != nil && c.pending > 0 && c.lastProgress.Before(since) && !d.client.isOrigin(c.addr.Addr()) {
+			peers = append(peers, p)
+		}
+	}
+	return peers
 }
 
 // idle returns the peers that would send blocks, and have had no request since a time.

@@ -219,3 +219,13 @@ func TestFrozenPeerHoldsNobodyUp(t *testing.T) {
 	feed(t, n.Download, frozen.addr(), good.Addr())
 	n.mustHold(t, blob)
 }
+
+func TestANodeThatHoldsUpAPieceIsBlocking(t *testing.T) {
+	c := newCrew(t, 4, true) // each peer is asked for the piece of its number
+	c.at = c.at.Add(2 * time.Second)
+	c.deliver(2)
+	got := c.blocking([]int{0, 1, 2}, c.at.Add(-time.Second))
+	if len(got) != 1 || got[0] != c.conns[1] {
+		t.Errorf("%d peers are blocking; want only the silent node, and neither a controller nor one that sends", len(got))
+	}
+}

@@ -102,7 +102,7 @@ func (d *Download) markVerified(piece int) {
 	_, length := d.info.Bounds(piece)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.have[piece] = true
+	d.have[piece], d.lastAsked[piece] = true, nil
 	delete(d.senders, piece)
 	d.notePiece(piece)
 	d.bytes += length
