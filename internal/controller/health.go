@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
+	"github.com/samara-hpc/samara/internal/node/prober"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 	"github.com/samara-hpc/samara/seeder/origin"
@@ -30,6 +31,7 @@ type health struct {
 	*services
 	started    time.Time
 	servers    func() serverprobe.Report
+	probes     *prober.Prober
 	neighbours [2]memo.Last[string, int] // for IPv4 and IPv6
 }
 
@@ -89,6 +91,8 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 		Images:     h.blobs.Faults(),
 		DNSPorts:   h.dns.Failures(),
 		Neighbours: h.neighbourTables(state),
+		Probes:     h.probes.Unsent(),
+		Starting:   time.Since(h.started) < fleet.ReportsWithin,
 		Servers:    h.servers(),
 		Kubernetes: h.kube.Health(),
 	}

@@ -350,9 +350,9 @@ func (s *services) openMonitor(fleet.Cluster) error {
 		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
 	})
 	s.run("notifications", s.notifier.Run)
-	probes := prober.New(s.journal, time.Now, rand.Uint64())
+	s.health.probes = prober.New(s.journal, time.Now, rand.Uint64())
 	s.run("probes of nodes", func(ctx context.Context) error {
-		return probes.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
+		return s.health.probes.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
 	})
 	s.view = monitor.NewView(monitor.Sources{
 		State:          s.state,

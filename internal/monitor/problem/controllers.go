@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/prober"
 )
 
 // Self is what only the controller that checks knows about itself.
@@ -36,6 +37,8 @@ type Self struct {
 	Unreachable map[string][]string      // nodes that reach no live controller, by the name of their network
 
 	Neighbours []NeighbourTable // of its kernel
+	Probes     prober.Unsent
+	Starting   bool // it has not run for long enough to know all of Probes
 
 	Servers serverprobe.Report // the name servers and time servers of nodes, as it finds them
 
@@ -364,6 +367,18 @@ func addressConflict(f Facts) (all []finding) {
 		}
 	}
 	return all
+}
+
+func probesUnsent(f Facts) []finding {
+	unsent := f.Self.Probes
+	if unsent.Nodes == nil {
+		return nil
+	}
+	what := fmt.Sprintf("controller %s cannot send probes to %s, so it cannot tell whether they run: send to %s: %v",
+		f.Self.ID, nodestate.Names, unsent.To, unsent.Err)
+	fix := fmt.Sprintf("on %s, check the route and its link (ip route get %s), the firewall's rules for outgoing UDP, "+
+		"and dmesg for a full neighbour table", f.Self.ID, unsent.To)
+	return report(f.Self.ID, what, fix).of(unsent.Nodes)
 }
 
 func neighbourTable(f Facts) []finding {

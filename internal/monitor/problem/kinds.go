@@ -53,6 +53,7 @@ const (
 // The codes for which a Monitor or the ranking of offenders has rules of their own.
 const (
 	codeNoLeader        Code = "no-leader"
+	codeProbesUnsent    Code = "probes-unsent"
 	CodeNodeSilent      Code = "node-silent"
 	CodeNodePanicked    Code = "node-panicked"
 	CodeNodesDown       Code = "nodes-down"
@@ -82,6 +83,7 @@ func Kinds() []Kind {
 		{"address-conflict", Warning, "A node has an address of this controller.", onSelf, addressConflict},
 		{"neighbour-table", Warning, "This controller's ARP or IPv6 neighbour table is too small for its nodes.",
 			onSelf, neighbourTable},
+		{codeProbesUnsent, Warning, "This controller cannot send probes to running nodes.", onSelf, probesUnsent},
 		{"network-unreachable", Critical, "Nodes on a network reach no controller.", everywhere, networkUnreachable},
 
 		{nameServerFailing, Warning, "A name server of nodes does not answer, or refuses.", byProbe,

@@ -179,6 +179,9 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	known := events.Cursor{}
 	for k, b := range m.begun {
 		unobserved := k.code.scope() == byNode && facts.Nodes.Unobserved[k.node] && !isLeftBehind(k, present)
+		if k.code == codeProbesUnsent { // only a probe that is sent shows that it has ended
+			unobserved = facts.Self.Starting || facts.Nodes.Unobserved[k.node]
+		}
 		if !present[k] && m.previous != nil && !m.previous[k] && mine(k) && !unobserved {
 			ended = append(ended, finding{key: k, since: facts.Now})
 			for _, id := range b.events {

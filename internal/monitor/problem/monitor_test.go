@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/prober"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -103,6 +104,17 @@ func TestWhatWasNotSurveyedDoesNotEnd(t *testing.T) {
 	w.expect(3, "no-certificates began")
 	w.facts.Self.Authority = nil
 	w.expect(2, "files-broken ended n1", "no-certificates ended")
+}
+
+func TestUnsentProbesEndOnlyWithOneThatIsSent(t *testing.T) {
+	w := newWatch(t)
+	w.facts.Self.Probes = prober.Unsent{Nodes: []string{"n1", "n2"}, Err: fs.ErrPermission}
+	w.expect(3, "probes-unsent began n[1-2]")
+	w.start("head1")
+	w.facts.Self.Starting = true
+	w.expect(3)
+	w.facts.Self.Starting, w.facts.Nodes.Unobserved = false, map[string]bool{"n2": true}
+	w.expect(3, "probes-unsent ended n1")
 }
 
 func TestWhatOnlyAnotherControllerSeesDoesNotEnd(t *testing.T) {

@@ -5,6 +5,8 @@
 // A node is missed once its report is overdue and five probes in a row had no answer. So one lost report is no death,
 // nor is a stall of ten seconds, and a node behind a firewall is safe as long as it reports. With the wait for a veto
 // of another controller, a death is known 28 s after the last sign of life.
+//
+// A probe that has not left the controller says nothing about the node, and is not one of the five.
 package prober
 
 import (
@@ -32,6 +34,9 @@ const (
 
 	// A node is blocked if it reports twice in a row while that many probes had no answer.
 	probesToBlock = 3
+
+	// failuresToWarn is how many probes in a row must fail to be sent. A buffer that is full for a moment is no fault.
+	failuresToWarn = 3
 )
 
 // A Prober probes the nodes of a journal. Its methods are safe for concurrent use.
@@ -44,6 +49,14 @@ type Prober struct {
 	nonce   uint64            // the last one
 	watches map[string]*watch // by node
 	waiting map[uint64]*watch // by the nonce of their unanswered probes
+	unsent  Unsent            // as of the last step
+}
+
+// Unsent describes the nodes to which this controller cannot send probes.
+type Unsent struct {
+	Nodes []string   // sorted
+	To    netip.Addr // of the first node
+	Err   error      // why its last probe was not sent
 }
 
 // A watch is the state of the probes of one boot.
@@ -54,7 +67,12 @@ type watch struct {
 	answered   time.Time // the last answer
 	probed     time.Time // the last probe
 	unanswered int       // probes since the last sign of life
+	unsent     int       // those of them that have not left this controller
 	ignored    int       // reports in a row that came while probes had no answer
+
+	failures int        // probes in a row that have not left this controller
+	failure  error      // why the last one has not
+	to       netip.Addr // its destination
 
 	nonce  uint64 // a probe is repeated with the same nonce until it is answered
 	answer []byte // the expected answer, or nil
@@ -70,6 +88,8 @@ type Probe struct {
 	Node     string
 	To       netip.AddrPort
 	Datagram []byte
+
+	repeated bool // the last one had no answer
 }
 
 // Step records the nodes that have not answered, and returns the probes that are to be sent now. cutOff is whether this
@@ -80,15 +100,19 @@ func (p *Prober) Step(state fleet.State, self string, cutOff bool) (due []Probe)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.now()
+	p.unsent = Unsent{}
 	for _, w := range p.needAttention(now) {
 		t := w.target
 		if cutOff {
-			w.unanswered, w.ignored = 0, 0 // the fault is likely here
+			w.unanswered, w.unsent, w.ignored = 0, 0, 0 // the fault is likely here
+		}
+		if w.failures >= failuresToWarn {
+			p.unsent = Unsent{append(p.unsent.Nodes, t.Node), cmp.Or(p.unsent.To, w.to), cmp.Or(p.unsent.Err, w.failure)}
 		}
 		switch {
 		case w.ignored >= 2:
 			p.journal.RecordProbe(t.Node, t.BootID, observe.ProbeBlocked)
-		case w.unanswered >= probesToMiss && w.quietFor(now) >= fleet.MaxReportGap:
+		case w.unanswered-w.unsent >= probesToMiss && w.quietFor(now) >= fleet.MaxReportGap:
 			p.journal.RecordProbe(t.Node, t.BootID, observe.ProbeMissed)
 		}
 		interval := retryInterval
@@ -99,14 +123,36 @@ func (p *Prober) Step(state fleet.State, self string, cutOff bool) (due []Probe)
 			continue
 		}
 		if to := agentreport.AddressOf(state, t.Node, t.MAC); to.IsValid() {
-			due = append(due, Probe{t.Node, to, p.probe(w, cluster.WakeKey(t.EnrolledAs, t.BootID), now)})
+			repeated := w.answer != nil
+			due = append(due, Probe{t.Node, to, p.probe(w, cluster.WakeKey(t.EnrolledAs, t.BootID), now), repeated})
 		}
 	}
 	return due
 }
 
-// needAttention brings the watches up to date with the journal, and returns those that are quiet or in doubt, by name.
-// The caller holds p.mu.
+// recordSend takes the result of sending a probe of the last step.
+func (p *Prober) recordSend(probe Probe, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w := p.watches[probe.Node]
+	if err == nil {
+		w.failures = 0
+		return
+	}
+	w.unsent++
+	w.failures++
+	w.failure, w.to = err, probe.To.Addr()
+}
+
+// Unsent returns the nodes whose last probes could not be sent.
+func (p *Prober) Unsent() Unsent {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.unsent
+}
+
+// needAttention brings the watches up to date with the journal, and returns by name those that are quiet or in doubt,
+// or whose last probe was not sent. The caller holds p.mu.
 func (p *Prober) needAttention(now time.Time) (quiet []*watch) {
 	p.steps++
 	for t := range p.journal.Targets() {
@@ -119,10 +165,10 @@ func (p *Prober) needAttention(now time.Time) (quiet []*watch) {
 			if w.unanswered >= probesToBlock && t.Reported.After(w.target.Reported) {
 				w.ignored++
 			}
-			w.unanswered = 0
+			w.unanswered, w.unsent = 0, 0
 		}
 		w.target, w.step = t, p.steps
-		if t.Doubted || w.quietFor(now) >= probeAfter {
+		if t.Doubted || w.failures > 0 || w.quietFor(now) >= probeAfter {
 			quiet = append(quiet, w)
 		}
 	}
@@ -159,6 +205,7 @@ func (p *Prober) Receive(datagram []byte) {
 		return
 	}
 	delete(p.waiting, nonce)
-	w.answered, w.answer, w.unanswered, w.ignored = p.now(), nil, 0, 0
+	w.answered, w.answer = p.now(), nil
+	w.unanswered, w.unsent, w.ignored = 0, 0, 0
 	p.journal.RecordProbe(w.target.Node, w.target.BootID, observe.ProbeAnswered)
 }

@@ -2,7 +2,9 @@ package prober
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -40,6 +42,7 @@ type behaviour struct {
 	reports, answers bool
 	old              bool // its agent does not know probes
 	replays          bool // somebody sends its earlier answers again
+	unsent           bool // the controller cannot send probes to it
 }
 
 // run returns when the node was first taken for dead, or 0.
@@ -52,6 +55,11 @@ func (b *bench) run(does behaviour) (dead time.Duration) {
 		b.now = b.now.Add(StepInterval)
 		for _, probe := range b.Step(b.state, "head1", false) {
 			b.probes++
+			if does.unsent {
+				b.recordSend(probe, syscall.ENOBUFS)
+				continue
+			}
+			b.recordSend(probe, nil)
 			if does.answers {
 				b.answers = append(b.answers, fleet.AnswerProbe(b.key, probe.Datagram))
 				b.Receive(b.answers[len(b.answers)-1])
@@ -83,6 +91,10 @@ func TestWhenANodeIsTakenForDead(t *testing.T) {
 		"its reports are lost":      {healthy, behaviour{lasts: 4 * time.Minute, answers: true}, 0, 0},
 		"a firewall closes":         {healthy, firewall, 0, 0},
 		"it dies behind a firewall": {firewall, dead, fleet.SilentAfter, fleet.SilentAfter + time.Second},
+		"neither probes nor reports pass": {
+			healthy, behaviour{lasts: dead.lasts, unsent: true}, fleet.SilentAfter - time.Second, fleet.SilentAfter + time.Second},
+		"it has died while no probe could be sent": {
+			behaviour{lasts: 40 * time.Second, reports: true, unsent: true}, dead, 10 * time.Second, 15 * time.Second},
 		"an old agent dies": {
 			behaviour{lasts: healthy.lasts, reports: true, old: true}, dead, fleet.SilentAfter, fleet.SilentAfter + time.Second},
 	} {
@@ -92,6 +104,33 @@ func TestWhenANodeIsTakenForDead(t *testing.T) {
 		}
 		if at := b.run(c.then); at < c.earliest || at > c.latest {
 			t.Errorf("%s: taken for dead after %s, want %s to %s", name, at, c.earliest, c.latest)
+		}
+	}
+}
+
+func TestProbesThatAreNotSentAreReportedUntilOneIs(t *testing.T) {
+	b := newBench(t)
+	for i, step := range []struct {
+		does            behaviour
+		unsent, blocked bool
+	}{
+		{behaviour{lasts: 17 * time.Second, reports: true, unsent: true}, false, false}, // two probes
+		{behaviour{lasts: 2 * time.Second, unsent: true}, true, false},
+		{behaviour{lasts: 3 * time.Second, reports: true, answers: true}, false, false},
+		// The other controllers learn that they cannot count on this one.
+		{behaviour{lasts: 3 * fleet.MaxReportGap, reports: true, unsent: true}, true, true},
+		{behaviour{lasts: slowInterval + time.Second, reports: true, answers: true}, false, false},
+	} {
+		if at := b.run(step.does); at != 0 {
+			t.Errorf("step %d: taken for dead after %s", i, at)
+		}
+		var want Unsent
+		if step.unsent {
+			want = Unsent{[]string{"n1"}, netip.MustParseAddr("10.0.0.11"), syscall.ENOBUFS}
+		}
+		got, blocked := b.Unsent(), b.journal.Present("n1").ProbesBlocked
+		if !reflect.DeepEqual(got, want) || blocked != step.blocked {
+			t.Errorf("step %d: got %v and blocked: %v, want %v and %v", i, got, blocked, want, step.blocked)
 		}
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"net"
 	"sync"
-	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -32,19 +34,32 @@ func (p *Prober) Run(
 	for retry.Sleep(ctx, StepInterval) == nil {
 		for i, probe := range p.Step(state(), self, isCutOff()) {
 			at := i / probesPerSocket
-			if at == len(sockets) {
+			if at >= len(sockets) {
 				if conn, err := agentreport.OpenSocket(source); err == nil {
 					sockets = append(sockets, conn)
 					receiving.Go(func() { p.receiveFrom(conn) })
+				} else if len(sockets) == 0 {
+					p.recordSend(probe, err)
+					continue
 				}
 			}
-			if len(sockets) == 0 {
-				break // without a file descriptor, this controller misses all nodes, and the others do not
-			}
-			conn := sockets[at%len(sockets)]
-			_ = conn.SetWriteDeadline(time.Now().Add(StepInterval))
-			conn.Send(probe.Datagram, probe.To) // without a route, it is a probe without an answer
+			p.recordSend(probe, send(sockets[at%len(sockets)], probe))
 		}
+	}
+	return nil
+}
+
+var errNoCarrier = errors.New("the link has no carrier")
+
+// send sends a probe, and returns an error if it has not left this machine. The kernel accepts a datagram for a link
+// without carrier, so only the route shows that. To save time, it is looked up only if the last probe had no answer.
+func send(conn *agentreport.Socket, probe Probe) error {
+	if err := conn.TrySend(probe.Datagram, probe.To); err != nil || !probe.repeated {
+		return err
+	}
+	routes, err := netlink.RouteGetWithOptions(probe.To.Addr().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
+	if err == nil && len(routes) > 0 && routes[0].Flags&unix.RTNH_F_LINKDOWN != 0 {
+		return errNoCarrier
 	}
 	return nil
 }

@@ -165,6 +165,17 @@ var causes = map[problem.Code]cause{
 			arguments, _, _ = strings.Cut(arguments, ",")
 			x.fourth.execute(t, x.withNeighbourLimit(t, "busybox", 4), strings.Fields("sysctl "+arguments)...)
 		}},
+	"probes-unsent": {in: nodeScene, subject: "head4", node: "unprobed", own: true,
+		make: func(t *testing.T, x *trial) {
+			node := x.boot(t, sound).Address.String()
+			x.fourth.execute(t, "ip", "route", "add", "unreachable", node)
+		},
+		fix: func(t *testing.T, x *trial) {
+			node := x.machines[x.node].Address.String()
+			x.suggests(t, "ip route get "+node)
+			x.fourth.execute(t, "ip", "route", "delete", "unreachable", node)
+			x.fourth.execute(t, "ip", "route", "get", node)
+		}},
 	"network-unreachable": {in: sickScene, subject: "far", node: "remote",
 		make: func(t *testing.T, x *trial) {
 			x.samara(t, "network", "add", "far", "--subnet", "10.80.0.0/24")
