@@ -46,8 +46,9 @@ The initramfs gets the image's network drivers, with the options and blacklists
 of its modprobe.d, and the firmware that cards need (ice, bnx2x, qede and
 others). --firmware adds optional firmware, such as that of cxgb4.
 
-The image is compressed with zstd, or with xz or gzip if one of its kernels
-cannot read that. --compression overrides this.
+A new image is compressed with zstd, or with gzip or xz if one of its kernels
+cannot read that. A new version keeps the compression of the latest one if all
+its kernels can read it. --compression overrides this.
 
 The new version becomes the current one: nodes without a fixed version boot it
 next. With --stage they keep the present one, until "samara image promote".`,
@@ -87,7 +88,7 @@ next. With --stage they keep the present one, until "samara image promote".`,
 	cmd.Flags().BoolVar(&read.PlainHTTP, "plain-http", false, "accept a registry without TLS")
 	cmd.Flags().BoolVar(&o.Firmware, "firmware", false, "also add optional firmware of network cards to the initramfs")
 	cmd.Flags().StringVar(&o.Compression, "compression", "",
-		"`method` for the image: zstd, xz or gzip (default the first that its kernels read)")
+		"`method` for the image: zstd, gzip or xz (default the stored one, or the first that its kernels read)")
 	completeFlag(cmd, "compression", fixedWords(squashfs.Compressions()...))
 	cmd.Flags().BoolVar(&o.Stage, "stage", false, "keep the present version current, so that no node boots the new one yet")
 	return cmd

@@ -110,7 +110,8 @@ func (a *app) changeImage(cmd *cobra.Command, arg string, o imageSession, comman
 		}
 	}
 	from, shell := api.ImageSource{Name: ref.String() + " changed in a shell", Firmware: base.Firmware, Stage: o.stage}, command == nil
-	if session.Compression != squashfs.Zstd { // it may have been chosen for a reason that the kernels do not show
+	from.Keep = session.Compression
+	if session.Compression != squashfs.Zstd { // for controllers of earlier releases, which ignore Keep
 		from.Compression = session.Compression
 	}
 	if shell {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 // ImportImage is the endpoint that makes an image version from a tar stream.
 var ImportImage = ProgressEndpoint[ImportRequest, fleet.ImageVersion]{route: "POST /v1/images/{image}/import",
 	allow: operators, limit: unlimited,
-	query: []Parameter{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam},
+	query: []Parameter{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, keepParam, whyParam},
 	doc: "Make a new version of an image from a tar stream. " +
 		"The answer is lines of JSON; the last has the version or an error."}
 
@@ -31,7 +32,8 @@ type ImportRequest struct {
 	Author   string    // for the audit record
 	Message  string    // for the audit record
 
-	Compression string // of the squashfs; "" for the best one that the image's kernels read
+	Compression string // of the squashfs; "" for the stored one, or else the best one that the image's kernels read
+	Keep        string // is taken for the stored one, and overrides Compression
 }
 
 // The query parameters of an import.
@@ -42,7 +44,9 @@ var (
 	stageParam    = flagParameter("stage",
 		"keep the present version of the image current, so that no node boots the new one yet")
 	compressionParam = textParameter("compression",
-		"zstd, xz or gzip; by default the first of them that the image's kernels read")
+		"zstd, gzip or xz; by default that of the latest version, or else the first that the image's kernels read")
+	keepParam = textParameter("keep_compression",
+		"the compression to keep if the image's kernels read it; it overrides compression, which earlier releases use")
 )
 
 // decode sets all fields from a request.
@@ -58,11 +62,12 @@ func (i *ImportRequest) decode(r *Request) (err error) {
 	if i.Stage, err = r.Flag(stageParam); err != nil {
 		return err
 	}
-	i.Compression = r.Param(compressionParam)
-	if i.Compression != "" {
-		if err := squashfs.CheckCompression(i.Compression); err != nil {
-			return fmt.Errorf("%w %w", fleet.ErrInvalid, err)
-		}
+	i.Keep = r.Param(keepParam)
+	if i.Keep == "" {
+		i.Compression = r.Param(compressionParam)
+	}
+	if err := squashfs.CheckCompression(cmp.Or(i.Keep, i.Compression, squashfs.Zstd)); err != nil {
+		return fmt.Errorf("%w %w", fleet.ErrInvalid, err)
 	}
 	i.Size, _ = strconv.ParseInt(r.Param(sizeParam), 10, 64) // for progress only
 	return fleet.CheckName("image", i.Name)
@@ -76,7 +81,7 @@ type ImageSource struct {
 	Firmware bool                  // put the image's firmware of network cards into the initramfs
 	Stage    bool                  // keep the present version of the image current
 
-	Compression string // as in ImportRequest
+	Compression, Keep string // as in ImportRequest
 }
 
 // uploadChunk is how many bytes of a tar are sent at once. Without a buffer, each header of the tar would cost a system
@@ -105,6 +110,7 @@ func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource
 		sizeParam:        from.Size,
 		firmwareParam:    from.Firmware,
 		compressionParam: from.Compression,
+		keepParam:        from.Keep,
 		stageParam:       from.Stage,
 	}.query()
 	r := newRequest(ImportImage, ImportRequest{}, query, image)

@@ -81,9 +81,12 @@ func (i *images) build(
 	ctx context.Context, r api.ImportRequest, progress func(api.Progress),
 ) (v fleet.ImageVersion, err error) {
 	previous, others := similarRoots(i.store.State(), r.Name)
+	existing, _ := i.store.State().Image(r.Name)
 	made, err := image.Import(ctx, i.blobs, r.Tar, image.Options{
 		Size:        r.Size,
 		Compression: r.Compression,
+		Keep:        r.Keep,
+		Versions:    existing.Versions,
 		Previous:    previous,
 		Others:      others,
 		PieceLength: seeder.PieceLength,

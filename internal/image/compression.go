@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/selinux"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
@@ -15,8 +16,8 @@ import (
 // Compressions of the squashfs, the preferred one first.
 const (
 	Zstd = squashfs.Zstd
-	XZ   = squashfs.XZ // smaller, but much slower to pack and to read
 	Gzip = squashfs.Gzip
+	XZ   = squashfs.XZ // smaller, but much slower to pack and to read
 )
 
 // DefaultLevel is the zstd level of images. Debian 12 with a kernel takes 237 MB at level 3, 224 MB at level 6 for
@@ -29,6 +30,31 @@ func (o Options) compressions() []string {
 		return []string{o.Compression}
 	}
 	return squashfs.Compressions()
+}
+
+// storedCompression returns the compression that a new version for an architecture keeps if it can: that of the latest
+// version for the architecture, or else of the latest of all. It is "" if there is none, or its root cannot be read.
+func (o Options) storedCompression(store *blob.Store, arch string) string {
+	if o.Keep != "" || o.Compression != "" || len(o.Versions) == 0 {
+		return o.Keep
+	}
+	latest := o.Versions[len(o.Versions)-1]
+	for _, v := range o.Versions {
+		if v.Arch == arch {
+			latest = v
+		}
+	}
+	s := openSource(store, latest.Root.Digest, o)
+	if s == nil {
+		return ""
+	}
+	_ = s.file.Close() // it was read only
+	return s.fsys.Compression()
+}
+
+// choose returns the stored compression if it is among the possible ones, and else the first of those.
+func choose(possible []string, stored string) string {
+	return possible[max(0, slices.Index(possible, stored))]
 }
 
 // kernelOption returns the option with which a kernel reads a squashfs of a compression (fs/squashfs/Kconfig).
@@ -69,11 +95,26 @@ func (c packedImage) readableBy(k kernel, offered []string) ([]string, error) {
 		k.release, orList(offered), kernelOption(offered[0]), orList(reads))
 }
 
-// explainCompression says why an image gets the chosen compression, and none that is preferred to it.
-func (c packedImage) explainCompression(chosen string, offered []string, kernels []kernel) string {
+// adviseCompression returns a note for an image that keeps a compression although its kernels read faster ones.
+func adviseCompression(kept string, faster []string) string {
+	next := faster[len(faster)-1]
+	note := fmt.Sprintf("the image keeps its compression %s, so that its blocks are reused; nodes read %s several times "+
+		"as fast: samara image import --compression %[2]s SOURCE IMAGE", kept, next)
+	if faster[0] != next {
+		note += fmt.Sprintf("; its kernels also read %s, which is faster still", faster[0])
+	}
+	return note
+}
+
+// explainCompression says why an image gets the chosen compression, and neither the stored one nor one that is
+// preferred. It returns no note if the chosen one needs no reason.
+func (c packedImage) explainCompression(chosen, stored string, offered []string, kernels []kernel) []string {
 	var reasons []string
 	all := squashfs.Compressions()
-	for _, better := range all[:slices.Index(all, chosen)] {
+	for i, better := range all {
+		if better == chosen || better != stored && i > slices.Index(all, chosen) {
+			continue
+		}
 		reason := "the controller's mksquashfs has no " + better
 		for _, k := range kernels {
 			reads, _ := c.readableBy(k, offered) // findKernels has left out those with an error
@@ -89,7 +130,10 @@ func (c packedImage) explainCompression(chosen string, offered []string, kernels
 		}
 		reasons = append(reasons, reason)
 	}
-	return fmt.Sprintf("the image is compressed with %s, since %s", chosen, strings.Join(reasons, " and "))
+	if reasons == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("the image is compressed with %s, since %s", chosen, strings.Join(reasons, " and "))}
 }
 
 // guessReadable is readableBy for a kernel without configuration. Linux has zstd since 4.14, but Enterprise Linux 8

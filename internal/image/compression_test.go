@@ -8,8 +8,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // configAt returns the configuration of a kernel that reads these compressions.
@@ -38,23 +41,23 @@ const el8, el9 = "4.18.0-553.el8_10.x86_64", "5.14.0-570.el9_6.x86_64"
 func TestCompressionFollowsTheKernels(t *testing.T) {
 	old := configAt("usr/lib/modules/"+el8+"/config", XZ, Gzip)
 	modern := configAt("boot/config-"+el9, Zstd, XZ, Gzip)
-	forEL8 := []string{"the image is compressed with xz, since the kernel " + el8 + " cannot read zstd"}
+	forEL8 := []string{"the image is compressed with gzip, since the kernel " + el8 + " cannot read zstd"}
 	for name, c := range map[string]struct {
 		files       []tarFile
 		asked, want string
 		warns       []string
 	}{
 		"Enterprise Linux 9": {append(withKernels(el9), modern), "", Zstd, nil},
-		"Enterprise Linux 8": {append(withKernels(el8), old), "", XZ, forEL8},
-		"both":               {append(withKernels(el8, el9), old, modern), "", XZ, forEL8},
-		"an empty config":    {append(withKernels(el8), old, tarFile{name: "boot/config-" + el8}), "", XZ, forEL8},
+		"Enterprise Linux 8": {append(withKernels(el8), old), "", Gzip, forEL8},
+		"both":               {append(withKernels(el8, el9), old, modern), "", Gzip, forEL8},
+		"an empty config":    {append(withKernels(el8), old, tarFile{name: "boot/config-" + el8}), "", Gzip, forEL8},
 		"new, no config":     {withKernels(el9), "", Zstd, nil},
-		"old, no config":     {withKernels(el8), "", XZ, []string{"may be too old for zstd"}},
+		"old, no config":     {withKernels(el8), "", Gzip, []string{"may be too old for zstd"}},
 		"against the guess":  {withKernels(el8), Zstd, Zstd, nil},
 		"asked for":          {append(withKernels(el9), modern), Gzip, Gzip, nil},
 		"asked for, too new": {append(withKernels(el8, el9), old, modern), Zstd, Zstd, []string{el8 + " cannot read"}},
 		"only gzip": {
-			append(withKernels(el9), configAt("boot/config-"+el9, Gzip)), "", Gzip, []string{el9 + " cannot read xz"},
+			append(withKernels(el9), configAt("boot/config-"+el9, Gzip)), "", Gzip, []string{el9 + " cannot read zstd"},
 		},
 		"among headers": {
 			append(withKernels(el9), configAt("usr/src/kernels/"+el9+"/.config", XZ)), "", XZ, []string{"with xz, since"},
@@ -77,10 +80,67 @@ func TestCompressionFollowsTheKernels(t *testing.T) {
 	}
 }
 
+func TestANewVersionKeepsItsCompression(t *testing.T) {
+	reading := func(compressions ...string) []tarFile {
+		return append(withKernels(el9), configAt("boot/config-"+el9, compressions...))
+	}
+	all, store := reading(Zstd, Gzip, XZ), openStore(t)
+	roots := map[string]fleet.Blob{"lost": {Digest: fleet.Digest{1}}}
+	for _, c := range []string{Zstd, Gzip, XZ} {
+		roots[c] = importTar(t, store, ordered(t, all), Options{Compression: c}).Root
+	}
+	// stored takes the architecture and the compression of each version.
+	stored := func(o Options, words ...string) Options {
+		for pair := range slices.Chunk(words, 2) {
+			o.Versions = append(o.Versions, fleet.ImageVersion{Arch: pair[0], Root: roots[pair[1]]})
+		}
+		return o
+	}
+	var none Options
+	const advice = "samara image import --compression gzip SOURCE IMAGE"
+	for name, c := range map[string]struct {
+		files   []tarFile
+		options Options
+		want    string
+		note    string // its end
+	}{
+		"xz":           {reading(Gzip, XZ), stored(none, "amd64", XZ), XZ, advice},
+		"xz, and zstd": {all, stored(none, "amd64", XZ), XZ, advice + "; its kernels also read zstd, which is faster still"},
+		"only xz":      {reading(XZ), stored(none, "amd64", XZ), XZ, "cannot read gzip"},
+		"gzip":         {all, stored(none, "amd64", Gzip), Gzip, "--compression zstd SOURCE IMAGE"},
+		"the latest":   {all, stored(none, "amd64", XZ, "amd64", Zstd), Zstd, ""},
+		"asked for":    {all, stored(Options{Compression: Gzip}, "amd64", XZ), Gzip, ""},
+		"a lost root":  {all, stored(none, "amd64", "lost"), Zstd, ""},
+
+		"its own architecture": {all, stored(none, "amd64", Zstd, "arm64", XZ), Zstd, ""},
+		"a new architecture":   {reading(Gzip, XZ), stored(none, "arm64", XZ), XZ, advice},
+		"unreadable zstd":      {reading(Gzip, XZ), stored(none, "amd64", Zstd), Gzip, "cannot read zstd"},
+		"unreadable xz":        {reading(Zstd, Gzip), stored(none, "amd64", XZ), Zstd, "cannot read xz"},
+		"one kernel of two": {
+			append(withKernels(el8, el9), configAt("boot/config-"+el8, Gzip)), stored(none, "amd64", XZ), Gzip,
+			el8 + " cannot read xz",
+		},
+		"an earlier version is changed": {all, stored(Options{Keep: Zstd}, "amd64", XZ), Zstd, ""},
+		"it gets another kernel":        {reading(Zstd), Options{Keep: XZ}, Zstd, "cannot read xz"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := importTar(t, store, ordered(t, c.files), c.options)
+			fsys, err := Open(t.Context(), store, r.Root.Digest)
+			must(t, err)
+			must(t, fsys.Close())
+			notes := strings.Join(r.Notes, "\n")
+			if got := fsys.Compression(); got != c.want || !strings.HasSuffix(notes, c.note) || c.note == "" && notes != "" {
+				t.Errorf("got %s and the notes %q, want %s and %q", got, notes, c.want, c.note)
+			}
+			wantWarnings(t, r.Warnings)
+		})
+	}
+}
+
 func TestCompressionThatNoKernelReadsIsRefused(t *testing.T) {
 	files, store := append(withKernels(el8), configAt("boot/config-"+el8, XZ, Gzip)), openStore(t)
 	_, err := Import(t.Context(), store, bytes.NewReader(ordered(t, files)), Options{Compression: Zstd})
-	wantOneLine(t, err, "(CONFIG_SQUASHFS_ZSTD is not set): import it with another compression (xz or gzip)")
+	wantOneLine(t, err, "(CONFIG_SQUASHFS_ZSTD is not set): import it with another compression (gzip or xz)")
 	wantEmpty(t, store)
 }
 
@@ -131,10 +191,10 @@ func TestOldMksquashfsMakesTheSameImage(t *testing.T) {
 		t.Errorf("got %v, want %v", got.Root, want.Root)
 	}
 	r, got := importFiles(t, bootable(), Options{})
-	if got != XZ {
-		t.Errorf("a new kernel: got %s, want xz", got)
+	if got != Gzip {
+		t.Errorf("a new kernel: got %s, want gzip", got)
 	}
-	wantWarnings(t, r.Notes, "with xz, since the controller's mksquashfs has no zstd")
+	wantWarnings(t, r.Notes, "with gzip, since the controller's mksquashfs has no zstd")
 	_, err := Import(t.Context(), openStore(t), bytes.NewReader(ordered(t, bootable())), Options{Compression: Zstd})
 	wantOneLine(t, err, "cannot compress with zstd: import it with another compression")
 }

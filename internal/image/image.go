@@ -20,8 +20,13 @@ import (
 type Options struct {
 	Size int64 // of all files in the tar, in bytes; 0 if unknown
 
-	Compression string // if empty, the first of Zstd, XZ and Gzip that the image's kernels and mksquashfs have
-	Processors  int    // 0 means all
+	// If Compression is empty, the image gets one that its kernels and mksquashfs have: if possible Keep, or without Keep
+	// that of its Versions, and else the first of Zstd, Gzip and XZ.
+	Compression string
+	Keep        string
+	Versions    []fleet.ImageVersion // of the image, the oldest first
+
+	Processors int // 0 means all
 
 	// Previous and Others are stored roots whose compressed blocks the import copies where it has the same contents.
 	// They change how long it takes, and not its result. Previous is the one that most likely has them, or zero: it is
@@ -90,7 +95,7 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	}
 	p.pool.earlier = openEarlier(ctx, store, o)
 	// What the kernels can read is known only at the end of the stream.
-	if err := p.pack(ctx, tar, offered[0]); err != nil {
+	if err := p.pack(ctx, tar, choose(offered, o.storedCompression(store, ""))); err != nil {
 		return Result{}, err
 	}
 	newMeter(o.Progress, StageCheck).report()
@@ -108,7 +113,7 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		return Result{}, err
 	}
 	c := packedImage{fsys: fsys, tree: p.tree}
-	kernels, compression, warnings, err := c.findKernels(ctx, offered)
+	kernels, readable, warnings, err := c.findKernels(ctx, offered)
 	if err != nil {
 		return Result{}, err
 	}
@@ -133,8 +138,12 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		res.Signatures = append(res.Signatures, secureboot.DescribeKernel(ctx, fsys, k.arch, k.release, k.bytes))
 	}
 
-	if o.Compression == "" && compression != Zstd {
-		res.Notes = append(res.Notes, c.explainCompression(compression, offered, kernels))
+	stored := o.storedCompression(store, res.Arch)
+	compression := choose(readable, stored)
+	if faster := readable[:slices.Index(readable, compression)]; len(faster) > 0 {
+		res.Notes = append(res.Notes, adviseCompression(compression, faster))
+	} else if o.Compression == "" {
+		res.Notes = append(res.Notes, c.explainCompression(compression, stored, offered, kernels)...)
 	}
 	if err := p.settle(ctx, compression); err != nil {
 		return Result{}, err

@@ -34,22 +34,22 @@ type kernel struct {
 
 const maxKernel = 256 << 20
 
-// findKernels returns the kernels that nodes can boot, the default first, the first of the offered compressions that
+// findKernels returns the kernels that nodes can boot, the default first, those of the offered compressions that
 // all of them read, and warnings, also about kernels that nodes cannot boot.
-func (c packedImage) findKernels(ctx context.Context, offered []string) ([]kernel, string, []string, error) {
+func (c packedImage) findKernels(ctx context.Context, offered []string) ([]kernel, []string, []string, error) {
 	if err := c.tree.CheckBoot(c.readText(ctx)); err != nil {
-		return nil, "", nil, err
+		return nil, nil, nil, err
 	}
 	found, left, err := c.kernels(ctx)
 	if err != nil {
-		return nil, "", nil, err
+		return nil, nil, nil, err
 	}
 	var kernels []kernel
 	for _, k := range found {
 		readable, err := c.checkKernel(ctx, &k, offered)
 		switch {
 		case ctx.Err() != nil:
-			return nil, "", nil, ctx.Err()
+			return nil, nil, nil, ctx.Err()
 		case err != nil:
 			left = append(left, err)
 		case len(kernels) > 0 && k.arch != kernels[0].arch:
@@ -61,7 +61,7 @@ func (c packedImage) findKernels(ctx context.Context, offered []string) ([]kerne
 		}
 	}
 	if len(kernels) == 0 {
-		return nil, "", nil, left[0]
+		return nil, nil, nil, left[0]
 	}
 	warnings, err := c.warnings(ctx)
 	for _, k := range kernels {
@@ -70,7 +70,7 @@ func (c packedImage) findKernels(ctx context.Context, offered []string) ([]kerne
 	for _, reason := range left {
 		warnings = append(warnings, "nodes cannot boot one of the kernels: "+reason.Error())
 	}
-	return kernels, offered[0], warnings, err
+	return kernels, offered, warnings, err
 }
 
 // checkKernel returns those of the offered compressions with which a kernel boots the image, and adds to its warnings.

@@ -66,11 +66,11 @@ func TestKernelsOfAnImage(t *testing.T) {
 		"one of another architecture": {append(withKernels("6.1"), tarFile{name: "boot/Image-6.0", text: string(arm)}, modulesOf("6.0")), "6.1", []string{"the kernel 6.0 is for arm64"}},
 		"rpm orders updates": {
 			withKernels("4.18.0-553.5.1.el8_10.x86_64", "4.18.0-553.el8_10.x86_64"),
-			"4.18.0-553.5.1.el8_10.x86_64 4.18.0-553.el8_10.x86_64", []string{"compressed with xz"},
+			"4.18.0-553.5.1.el8_10.x86_64 4.18.0-553.el8_10.x86_64", []string{"compressed with gzip"},
 		},
 		"real-time of RHEL 8": {
 			withKernels("4.18.0-553.rt7.342.el8_10.x86_64", "4.18.0-552.el8_10.x86_64"),
-			"4.18.0-552.el8_10.x86_64 4.18.0-553.rt7.342.el8_10.x86_64", []string{"compressed with xz"},
+			"4.18.0-552.el8_10.x86_64 4.18.0-553.rt7.342.el8_10.x86_64", []string{"compressed with gzip"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -24,8 +24,9 @@ const (
 	Gzip = "gzip"
 )
 
-// Compressions returns all compressions, the one that suits an image best first.
-func Compressions() []string { return []string{Zstd, XZ, Gzip} }
+// Compressions returns all compressions, the one that suits an image best first. That is the order of their speed:
+// one core reads zstd three times as fast as gzip, and gzip five times as fast as xz.
+func Compressions() []string { return []string{Zstd, Gzip, XZ} }
 
 // CheckCompression returns an error unless name is one of Compressions.
 func CheckCompression(name string) error {

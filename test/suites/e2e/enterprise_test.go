@@ -132,10 +132,10 @@ func (s *scene) importEnterprise(t *testing.T) string {
 	if s.images[enterprise], err = s.controller.Image(t.Context(), enterprise); err != nil {
 		t.Fatal(err)
 	}
-	const compressionAt, xz = 20, 4 // in the superblock
+	const compressionAt, gzip = 20, 1 // in the superblock
 	packed, err := os.ReadFile(s.controller.BlobPath(s.images[enterprise].Root))
-	if err != nil || binary.LittleEndian.Uint16(packed[compressionAt:]) != xz {
-		t.Errorf("the image is not compressed with xz: %v", err)
+	if err != nil || binary.LittleEndian.Uint16(packed[compressionAt:]) != gzip {
+		t.Errorf("the image is not compressed with gzip: %v", err)
 	}
 	return root
 }

@@ -21,7 +21,7 @@ var releases = map[string]release{
 	"8": {
 		kernel:    "4.18.0-553.97.1.el8_10.x86_64",
 		options:   []string{"# CONFIG_SQUASHFS_ZSTD is not set", security + `"yama,integrity,selinux,bpf"`},
-		squashfs:  "xz",
+		squashfs:  "gzip",
 		initramfs: "gzip",
 	},
 	"9": {

@@ -3,29 +3,53 @@
 package head
 
 import (
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/test/suites/swarmlab"
 )
 
-func TestChosenCompressionSurvivesImageExec(t *testing.T) {
-	h := newHead(t)
-	h.samara(t, "image", "import", smallRoot(t), "debian", "--compression", "gzip")
-	out := h.changed(t, "echo changed >/etc/motd")
-	if !regexp.MustCompile(`note: 9\d% of the image was reused`).MatchString(out) {
-		t.Errorf("got %q, want a note that nearly all blocks were reused", out)
-	}
+// wantCompression fails unless the current version of the image has a number and a compression.
+func (h *head) wantCompression(t *testing.T, number int, compression string) {
+	t.Helper()
 	v := h.image(t)
 	fsys, err := squashfs.Open(h.BlobPath(v.Root))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = fsys.Close() }()
-	if got := fsys.Compression(); v.Number != 2 || got != squashfs.Gzip {
-		t.Errorf("got version %d with %s, want version 2 with gzip", v.Number, got)
+	if got := fsys.Compression(); v.Number != number || got != compression {
+		t.Errorf("got version %d with %s, want version %d with %s", v.Number, got, number, compression)
 	}
+}
+
+func TestChosenCompressionSurvivesImageExec(t *testing.T) {
+	h := newHead(t)
+	h.samara(t, "image", "import", smallRoot(t), "debian", "--compression", "gzip")
+	out := h.changed(t, "echo changed >/etc/motd")
+	if !regexp.MustCompile(`(?s)keeps its compression gzip.*note: 9\d% of the image was reused`).MatchString(out) {
+		t.Errorf("got %q, want notes that the compression was kept, and that nearly all blocks were reused", out)
+	}
+	h.wantCompression(t, 2, squashfs.Gzip)
+}
+
+func TestAnImageKeepsXZUntilTheAdviceIsFollowed(t *testing.T) {
+	h, root := newHead(t), filepath.Join(t.TempDir(), "root.tar")
+	if err := swarmlab.WriteRootfs(root, 1<<10, 1); err != nil {
+		t.Fatal(err)
+	}
+	h.samara(t, "image", "import", root, "debian", "--compression", "xz")
+	out, err := h.Command("image", "import", root, "debian").CombinedOutput()
+	advice := regexp.MustCompile(`samara (image import .* IMAGE)`).FindStringSubmatch(string(out))
+	if err != nil || advice == nil {
+		t.Fatalf("got %q and %v, want the advice to import the image with gzip", out, err)
+	}
+	h.wantCompression(t, 2, squashfs.XZ)
+	h.samara(t, strings.Fields(strings.NewReplacer("SOURCE", root, "IMAGE", "debian").Replace(advice[1]))...)
+	h.wantCompression(t, 3, squashfs.Gzip)
 }
 
 func TestImportNotesTheLabels(t *testing.T) {
