@@ -134,6 +134,26 @@ func TestTheAgentIsSmall(t *testing.T) {
 	}
 }
 
+func TestTheAgentAsItIsBuiltServesNoProfiles(t *testing.T) {
+	dir := t.TempDir()
+	join := exec.Command("sh", "-ec", `cat go.mod cmd/samara-agent/stubs/replace.mod >"$0/go.mod"; cp go.sum "$0"`, dir)
+	join.Dir = "../../.."
+	if out, err := join.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if slices.Contains(list(t, "-modfile="+dir+"/go.mod", "./cmd/samara-agent")[0].Deps, "net/http/pprof") {
+		t.Error("the agent links net/http/pprof")
+	}
+}
+
+func TestNoPackageRegistersDebugHandlers(t *testing.T) {
+	for _, p := range list(t, "./cmd/...", "./internal/...") {
+		if slices.Contains(p.Imports, "net/http/pprof") || slices.Contains(p.Imports, "expvar") {
+			t.Errorf("%s imports a package that registers handlers on http.DefaultServeMux", p.ImportPath)
+		}
+	}
+}
+
 func TestTheFirstStageIsSmall(t *testing.T) {
 	for _, dep := range list(t, "./cmd/samara-init")[0].Deps {
 		if dep == "crypto/tls" || dep == "net/http" {
