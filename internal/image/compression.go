@@ -98,8 +98,8 @@ func (c packedImage) readableBy(k kernel, offered []string) ([]string, error) {
 // adviseCompression returns a note for an image that keeps a compression although its kernels read faster ones.
 func adviseCompression(kept string, faster []string) string {
 	next := faster[len(faster)-1]
-	note := fmt.Sprintf("the image keeps its compression %s, so that its blocks are reused; nodes read %s several times "+
-		"as fast: samara image import --compression %[2]s SOURCE IMAGE", kept, next)
+	note := fmt.Sprintf("the image keeps its compression %s, so that its blocks are reused; "+
+		"nodes read %s several times as fast: samara image import --compression %[2]s SOURCE IMAGE", kept, next)
 	if faster[0] != next {
 		note += fmt.Sprintf("; its kernels also read %s, which is faster still", faster[0])
 	}

@@ -98,6 +98,7 @@ func TestANewVersionKeepsItsCompression(t *testing.T) {
 	}
 	var none Options
 	const advice = "samara image import --compression gzip SOURCE IMAGE"
+	const orZstd = "; its kernels also read zstd, which is faster still"
 	for name, c := range map[string]struct {
 		files   []tarFile
 		options Options
@@ -105,7 +106,7 @@ func TestANewVersionKeepsItsCompression(t *testing.T) {
 		note    string // its end
 	}{
 		"xz":           {reading(Gzip, XZ), stored(none, "amd64", XZ), XZ, advice},
-		"xz, and zstd": {all, stored(none, "amd64", XZ), XZ, advice + "; its kernels also read zstd, which is faster still"},
+		"xz, and zstd": {all, stored(none, "amd64", XZ), XZ, advice + orZstd},
 		"only xz":      {reading(XZ), stored(none, "amd64", XZ), XZ, "cannot read gzip"},
 		"gzip":         {all, stored(none, "amd64", Gzip), Gzip, "--compression zstd SOURCE IMAGE"},
 		"the latest":   {all, stored(none, "amd64", XZ, "amd64", Zstd), Zstd, ""},
@@ -128,8 +129,8 @@ func TestANewVersionKeepsItsCompression(t *testing.T) {
 			fsys, err := Open(t.Context(), store, r.Root.Digest)
 			must(t, err)
 			must(t, fsys.Close())
-			notes := strings.Join(r.Notes, "\n")
-			if got := fsys.Compression(); got != c.want || !strings.HasSuffix(notes, c.note) || c.note == "" && notes != "" {
+			got, notes := fsys.Compression(), strings.Join(r.Notes, "\n")
+			if got != c.want || !strings.HasSuffix(notes, c.note) || c.note == "" && notes != "" {
 				t.Errorf("got %s and the notes %q, want %s and %q", got, notes, c.want, c.note)
 			}
 			wantWarnings(t, r.Warnings)

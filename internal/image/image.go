@@ -20,8 +20,8 @@ import (
 type Options struct {
 	Size int64 // of all files in the tar, in bytes; 0 if unknown
 
-	// If Compression is empty, the image gets one that its kernels and mksquashfs have: if possible Keep, or without Keep
-	// that of its Versions, and else the first of Zstd, Gzip and XZ.
+	// If Compression is empty, the image gets one that its kernels and mksquashfs have: if possible Keep, or without
+	// Keep that of its Versions, and else the first of Zstd, Gzip and XZ.
 	Compression string
 	Keep        string
 	Versions    []fleet.ImageVersion // of the image, the oldest first

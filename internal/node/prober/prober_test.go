@@ -92,7 +92,8 @@ func TestWhenANodeIsTakenForDead(t *testing.T) {
 		"a firewall closes":         {healthy, firewall, 0, 0},
 		"it dies behind a firewall": {firewall, dead, fleet.SilentAfter, fleet.SilentAfter + time.Second},
 		"neither probes nor reports pass": {
-			healthy, behaviour{lasts: dead.lasts, unsent: true}, fleet.SilentAfter - time.Second, fleet.SilentAfter + time.Second},
+			healthy, behaviour{lasts: dead.lasts, unsent: true},
+			fleet.SilentAfter - time.Second, fleet.SilentAfter + time.Second},
 		"it has died while no probe could be sent": {
 			behaviour{lasts: 40 * time.Second, reports: true, unsent: true}, dead, 10 * time.Second, 15 * time.Second},
 		"an old agent dies": {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
 )
 
@@ -43,12 +44,16 @@ func TestAnImageKeepsXZUntilTheAdviceIsFollowed(t *testing.T) {
 	}
 	h.samara(t, "image", "import", root, "debian", "--compression", "xz")
 	out, err := h.Command("image", "import", root, "debian").CombinedOutput()
-	advice := regexp.MustCompile(`samara (image import .* IMAGE)`).FindStringSubmatch(string(out))
-	if err != nil || advice == nil {
-		t.Fatalf("got %q and %v, want the advice to import the image with gzip", out, err)
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
 	h.wantCompression(t, 2, squashfs.XZ)
-	h.samara(t, strings.Fields(strings.NewReplacer("SOURCE", root, "IMAGE", "debian").Replace(advice[1]))...)
+	advice, err := suggested.Command(string(out), "samara image import --compression gzip SOURCE IMAGE",
+		"SOURCE="+root, "IMAGE=debian")
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.samara(t, advice...)
 	h.wantCompression(t, 3, squashfs.Gzip)
 }
 
