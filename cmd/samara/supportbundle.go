@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"runtime"
@@ -49,16 +50,27 @@ The secrets that the cluster stores are removed wherever they appear. So are the
 values of your own tags and resources, the arguments of commands, and text that
 has the form of a password or key. The contents of overlays and images are left
 out. Names, addresses, comments and serial numbers stay. A log can hold a secret
-that Samara does not recognize, so read the archive before you publish it.`,
+that Samara does not recognize, so read the archive before you publish it.
+
+If a controller is slow, add --pprof while it is. The archive then has profiles
+of the CPU, the heap and the goroutines of all controllers, for go tool pprof.
+They have the names of functions and counts, and nothing of the memory's
+contents.`,
 		Example: `  samara support-bundle
-  samara support-bundle n017 --bmc --file n017.tar.gz`,
+  samara support-bundle n017 --bmc --file n017.tar.gz
+  samara support-bundle --pprof 10s`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	cmd.Flags().StringVar(&file, "file", "",
 		"`path` of the archive, which is replaced, or - for standard output; default: samara-support-DATE-TIME.tar.gz")
 	cmd.Flags().BoolVar(&b.withBMCs, "bmc", false, "log in to the BMCs of NODES, and add what they answer")
+	cmd.Flags().DurationVar(&b.pprof.Duration, "pprof", 0,
+		"profile all controllers for this `duration`, from 1s to 1m, and add the profiles")
 	refuseEmpty(cmd, "file")
-	cmd.Args = func(_ *cobra.Command, args []string) error {
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := b.pprof.Check(); err != nil && cmd.Flags().Changed("pprof") {
+			return fmt.Errorf("--pprof: %w", err)
+		}
 		if b.withBMCs && len(args) == 0 {
 			return errors.New("--bmc needs the nodes whose BMCs to ask")
 		}
@@ -105,10 +117,12 @@ type bundle struct {
 	app       *app
 	selection string
 	withBMCs  bool
+	pprof     api.PprofRequest // zero for no profiles
 	progress  *progressBar
 
-	files   []redact.File
-	missing []string // what could not be read, and why
+	files    []redact.File
+	profiles []redact.File // they are binary and have no secrets, so they are not redacted
+	missing  []string      // what could not be read, and why
 }
 
 // collect returns all files, without secrets.
@@ -146,7 +160,7 @@ func (b *bundle) collect(ctx context.Context) (files []redact.File, err error) {
 		files, err = api.Redact.Call(ctx, c, api.RedactRequest{Files: b.withNotes()}, func(api.Progress) {})
 		return err
 	})
-	return files, err
+	return append(files, b.profiles...), err
 }
 
 // addHost adds what this machine knows without its controller.
@@ -179,6 +193,9 @@ func (b *bundle) addCluster(ctx context.Context, c *api.Client) error {
 	nodes, err := b.chooseNodes(ctx, c)
 	if err != nil {
 		return err
+	}
+	if b.pprof.Duration > 0 {
+		b.addProfiles(ctx, c)
 	}
 	gather(ctx, b, "cluster.json", getter(c, api.GetCluster))
 	gather(ctx, b, "configuration.json", func(ctx context.Context) (any, error) { return c.Configuration(ctx, 0) })
@@ -214,6 +231,25 @@ func (b *bundle) addCluster(ctx context.Context, c *api.Client) error {
 		}
 	}
 	return nil
+}
+
+// addProfiles adds the profiles of all controllers.
+func (b *bundle) addProfiles(ctx context.Context, c *api.Client) {
+	b.progress.update(api.Progress{Step: "profile", Note: "for " + b.pprof.Duration.String()})
+	all, err := api.RecordPprof.Call(ctx, c, b.pprof, func(api.Progress) {})
+	if errors.Is(err, fleet.ErrNoRoute) {
+		err = errors.New("this controller's release records none; upgrade it, or ask another one with --server")
+	}
+	b.note("the profiles of the controllers", err)
+	for _, one := range all {
+		if one.Error != "" {
+			b.note("the profiles of controller "+one.ID, errors.New(one.Error))
+		}
+		for _, kind := range slices.Sorted(maps.Keys(one.Profiles)) {
+			name := "controllers/" + one.ID + "." + kind + ".pprof"
+			b.profiles = append(b.profiles, redact.File{Name: name, Content: string(one.Profiles[kind])})
+		}
+	}
 }
 
 // chooseNodes adds the list of all nodes, and returns the names of those whose details the bundle gets.
@@ -326,14 +362,14 @@ func (b *bundle) withNotes() []redact.File {
 	return append(b.files, redact.File{Name: "missing.txt", Content: strings.Join(b.missing, "\n") + "\n"})
 }
 
-// writeArchive writes files below a folder, as a tar file with gzip. No file can control the terminal that shows it.
+// writeArchive writes files below a folder, as a tar file with gzip. No text can control the terminal that shows it.
 func writeArchive(w io.Writer, folder string, made time.Time, files []redact.File) error {
 	compressed := gzip.NewWriter(w)
 	archive := tar.NewWriter(compressed)
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".json") {
 			f.Content = string(escapeControls([]byte(f.Content), "json"))
-		} else {
+		} else if !strings.HasSuffix(f.Name, ".pprof") {
 			f.Content = printableLines(f.Content)
 		}
 		header := &tar.Header{Name: folder + "/" + f.Name, Mode: 0o600, Size: int64(len(f.Content)), ModTime: made}

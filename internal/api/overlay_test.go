@@ -72,6 +72,12 @@ func overlayRoutes() RouteList {
 		ControllerLogs.Bind(func(context.Context, *Request, None) ([]ControllerLog, error) {
 			return []ControllerLog{log}, nil
 		}),
+		RecordPprof.Bind(func(context.Context, PprofRequest, func(Progress)) ([]ControllerPprof, error) {
+			return []ControllerPprof{{ID: "head", Profiles: map[string][]byte{"cpu": {1}}}}, nil
+		}),
+		PeerPprof.Bind(func(context.Context, PprofRequest, func(Progress)) (map[string][]byte, error) {
+			return map[string][]byte{"cpu": {1}}, nil
+		}),
 		PeerControllerLog.Bind(func(context.Context, *Request, None) (ControllerLog, error) { return log, nil }),
 		ReadConsole.Bind(ServeConsole(func(_ context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
 			send(ConsoleOutput{Text: []byte("2026-12-23T06:50:01Z login: "), Gap: true, Next: ConsoleCursor{"head", 28}})

@@ -4,6 +4,7 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/url"
@@ -15,11 +16,13 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/monitor/redact"
+	"github.com/samara-hpc/samara/internal/monitor/runtimeprofile"
 )
 
 const (
 	recentLogSize  = 256 << 10 // bytes that a recentLog keeps at least; it keeps up to twice as many
 	peerLogTimeout = 5 * time.Second
+	pprofTimeout   = 20 * time.Second // for a slow controller to send its profiles, besides their duration
 )
 
 // A recentLog keeps the latest lines of this controller's log in memory, so that one support bundle has the logs of
@@ -56,6 +59,8 @@ func (s *services) openSupport(fleet.Cluster) error {
 	s.handle(api.RouteList{
 		api.Redact.Bind(s.redact),
 		api.ControllerLogs.Bind(s.controllerLogs),
+		api.RecordPprof.Bind(s.controllerPprofs),
+		api.PeerPprof.Bind(ownPprof),
 		api.PeerControllerLog.Bind(
 			func(context.Context, *api.Request, api.None) (api.ControllerLog, error) { return s.ownLog(), nil }),
 	})
@@ -88,6 +93,49 @@ func (s *services) controllerLogs(ctx context.Context, r *api.Request, _ api.Non
 	}
 	asking.Wait()
 	return logs, nil
+}
+
+func ownPprof(ctx context.Context, r api.PprofRequest, _ func(api.Progress)) (map[string][]byte, error) {
+	if err := r.Check(); err != nil {
+		return nil, err
+	}
+	profiles, err := runtimeprofile.Record(ctx, r.Duration)
+	if errors.Is(err, runtimeprofile.ErrRunning) {
+		err = fmt.Errorf("%w: %w", fleet.ErrUnavailable, err)
+	}
+	return profiles, err
+}
+
+// controllerPprofs profiles all controllers at the same time.
+func (s *services) controllerPprofs(
+	ctx context.Context, r api.PprofRequest, _ func(api.Progress),
+) ([]api.ControllerPprof, error) {
+	if err := r.Check(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.Duration+pprofTimeout)
+	defer cancel()
+	cluster, _ := s.state().Cluster()
+	all := make([]api.ControllerPprof, len(cluster.Controllers))
+	var asking sync.WaitGroup
+	for i, c := range cluster.Controllers {
+		all[i].ID = c.ID
+		asking.Go(func() {
+			var err error
+			if c.ID == s.me.ID {
+				all[i].Profiles, err = ownPprof(ctx, r, nil)
+			} else {
+				all[i].Profiles, err = s.peer.Pprof(ctx, controlAddress(c.Address, c.Ports), r)
+			}
+			if errors.Is(err, fleet.ErrNoRoute) {
+				all[i].Error = "its release records none; upgrade it"
+			} else if err != nil {
+				all[i].Error = err.Error()
+			}
+		})
+	}
+	asking.Wait()
+	return all, nil
 }
 
 // redact returns files without secrets. It fails if this controller cannot read one of the secrets.

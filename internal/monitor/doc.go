@@ -3,6 +3,7 @@
 //
 // problem turns facts into problems, each with a code and a fix. explain describes the next boot of one node. events
 // records what happened, offenders ranks machines by those events, and notify sends problems to webhooks. serverprobe
-// asks name servers and time servers whether they answer. doctor checks the machine of a controller, and redact removes
-// secrets from a support bundle. Code that gathers facts about nodes belongs in node.
+// asks name servers and time servers whether they answer. doctor checks the machine of a controller. redact removes
+// secrets from a support bundle, and runtimeprofile records its profiles. Code that gathers facts about nodes belongs
+// in node.
 package monitor

@@ -20,6 +20,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/pprof/profile"
+
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
@@ -198,7 +200,8 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 	}
 
 	whole(t, heads...)
-	files := heads[1].bundle(t, "n1,b1", "--bmc")
+	files := heads[1].bundle(t, "n1,b1", "--bmc", "--pprof", "1s")
+	unpackProfiles(t, files, heads...)
 	for name, content := range files {
 		for kind, secret := range secrets {
 			for _, form := range []string{
@@ -237,6 +240,9 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 	first.refused(t, 1, []string{"admin"},
 		"support-bundle", "--server", first.Host.Address.String(), "--identity", operator)
 	first.refused(t, 2, []string{"--bmc needs the nodes"}, "support-bundle", "--bmc")
+	for _, duration := range []string{"0s", "-1s", "61s"} {
+		first.refused(t, 2, []string{"want 1s to 1m"}, "support-bundle", "--pprof="+duration)
+	}
 
 	heads[1].Kill()
 	heads[2].Kill()
@@ -244,7 +250,10 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 		status := first.status(t)
 		return !status.Quorum, fmt.Sprint(status.Controllers)
 	})
-	wantFiles(t, first.bundle(t), map[string]string{
+	files = first.bundle(t, "--pprof", "1s")
+	unpackProfiles(t, files, first)
+	wantFiles(t, files, map[string]string{"missing.txt": "the profiles of controller " + heads[1].Host.ID})
+	wantFiles(t, files, map[string]string{
 		"configuration.json":     `"b1"`,
 		"nodes/n1/timeline.json": boot.Manifest.BootID,
 		"missing.txt":            "the log of controller " + heads[2].Host.ID,
@@ -254,6 +263,28 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 		"host/doctor.json": `"findings"`,
 		"missing.txt":      "no controller is running",
 	})
+}
+
+// unpackProfiles fails unless the parser of go tool pprof reads the profiles of some controllers, and finds the names
+// of functions in them. It replaces each file by its uncompressed bytes, so that they can be searched.
+func unpackProfiles(t *testing.T, files map[string]string, heads ...*head) {
+	t.Helper()
+	for _, h := range heads {
+		for kind, want := range map[string]string{
+			"cpu": "cpu/nanoseconds", "heap": "inuse_space", "goroutine": "internal/api.(*Server).serve",
+		} {
+			name := "controllers/" + h.Host.ID + "." + kind + ".pprof"
+			p, err := profile.ParseData([]byte(files[name]))
+			if err != nil || !strings.Contains(p.String(), want) {
+				t.Fatalf("%s: got %v, %v; want %q in it\nmissing.txt: %s", name, p, err, want, files["missing.txt"])
+			}
+			plain, err := gzip.NewReader(strings.NewReader(files[name]))
+			must(t, err)
+			content, err := io.ReadAll(plain)
+			must(t, err)
+			files[name] = string(content)
+		}
+	}
 }
 
 // wantFiles fails unless each of the files has its text.
