@@ -260,10 +260,10 @@ bench-idle: build ## watch agents that have nothing to do, for five minutes each
 	go build -o bin/bench-idle ./test/bench/idle
 	$(SUDO) bin/bench-idle -samara bin/samara -out $(OUT)
 
-.PHONY: bench-simulate
-bench-simulate: ## simulate up to 10,000 nodes with the costs of bench-rate, into docs/benchmarks.md; PARTS=cluster for one table
-	go run ./test/bench/simulate -lab $(OUT)/bench-swarm.json -rate $(OUT)/bench-rate.json -docs docs \
-		$(if $(PARTS),-parts $(PARTS))
+.PHONY: bench-virtual
+bench-virtual: ## run the real swarm with up to 4,000 nodes in virtual time, into out/bench-virtual.json and the docs
+	go test -c -o bin/seeder.test ./seeder
+	go run ./test/bench/virtual -seeder-test bin/seeder.test -out $(OUT) $(if $(ONLY),-only '$(ONLY)')
 
 .PHONY: simulate
 simulate: ## run SEEDS (default 1000) clusters with faults in virtual time; SEED=N repeats one and prints its trace

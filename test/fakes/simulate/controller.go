@@ -3,24 +3,24 @@ package simulate
 import (
 	"fmt"
 	"math/bits"
+	"net/netip"
 
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/seeder/origin"
 )
 
-// A controller is an origin with an uplink.
+// A controller is a tracker, and an origin with an uplink.
 type controller struct {
-	origin  *origin.Origin
-	up      line
-	cores   processor
-	dead    bool
-	sending bool
-	driven  bool // applyActions is running
-	actions []origin.Action
-	ring    []int32 // feeds with blocks to send, in the order in which they are served
-	byPeer  map[origin.Peer]int32
-	wake    int64 // time of the next evTick, or never
-	sent    int64 // bytes
-	useful  int64 // bytes that were not duplicates
+	origin    *origin.Origin
+	tracker   *tracker.Tracker
+	exchanges []exchange // by the other controller
+	up, cores line
+	sending   bool
+	driven    bool // applyActions is running
+	actions   []origin.Action
+	ring      []int32 // feeds with blocks to send, in the order in which they are served
+	byPeer    map[origin.Peer]int32
+	wake      int64 // time of the next evTick, or never
 }
 
 // A feed is a connection from a controller to a node. The origin's blocks wait in queue.
@@ -31,7 +31,6 @@ type feed struct {
 	ready            bool
 	busy             int // blocks at the head of queue that are being sent
 	queue            []origin.Block
-	pending          int64      // bytes sent of incomplete fragments
 	requested        []fragment // requested and not sent by the origin
 	deferred         []int32    // advertised pieces that are requested when there is room
 	advertised       []int32    // advertised pieces that the node does not have
@@ -44,13 +43,20 @@ type fragment struct {
 
 func (w *swarm) addControllers() error {
 	for i := range w.Controllers {
-		o, err := origin.New(origin.Config{Pieces: w.pieces, PieceLength: w.PieceLength, Size: w.Size, Window: w.Net.Window, Seed: w.Seed})
+		o, err := origin.New(origin.Config{Pieces: w.pieces, PieceLength: w.PieceLength, Size: w.Size, Seed: w.seed})
 		if err != nil {
 			return err
 		}
 		o.Share(0, i, w.Controllers)
-		w.controllers = append(w.controllers, controller{origin: o, up: newLine(w.ControllerRate, w.Net.Overhead),
-			byPeer: map[origin.Peer]int32{}, wake: never})
+		w.controllers = append(w.controllers, controller{
+			origin:    o,
+			tracker:   tracker.New(func(netip.Addr) string { return "" }, func() int { return w.Controllers }),
+			exchanges: make([]exchange, w.Controllers),
+			up:        newLine(w.Link, w.Overhead),
+			cores:     newLine(w.Costs.OriginRate(), 0),
+			byPeer:    map[origin.Peer]int32{},
+			wake:      never,
+		})
 		w.applyActions(int32(i))
 	}
 	return nil
@@ -59,11 +65,11 @@ func (w *swarm) addControllers() error {
 // callControllers connects p to all controllers to which it is not connected.
 func (w *swarm) callControllers(p int32) {
 	for c := range w.controllers {
-		if !w.controllers[c].dead && w.feedOf(p, int32(c)) < 0 {
+		if w.feedOf(p, int32(c)) < 0 {
 			f := int32(len(w.feeds))
 			w.feeds = append(w.feeds, feed{node: p, controller: int32(c), peer: origin.Peer(f), open: true})
 			w.nodes[p].feeds = append(w.nodes[p].feeds, f)
-			w.post(event{at: w.now + callTrip*w.delay, kind: evJoin, a: f})
+			w.post(event{at: w.now + callTrip*delay, kind: evJoin, a: f})
 		}
 	}
 }
@@ -82,7 +88,7 @@ func (w *swarm) feedOf(p, c int32) int32 {
 func (w *swarm) join(f int32) {
 	d := &w.feeds[f]
 	c, n := &w.controllers[d.controller], &w.nodes[d.node]
-	if !d.open || c.dead || n.mode != fetching {
+	if !d.open || n.mode != fetching {
 		d.open = false
 		return
 	}
@@ -129,7 +135,7 @@ func (w *swarm) announceToControllers(p, piece int32) {
 // applyActions applies the actions of controller c's origin.
 func (w *swarm) applyActions(c int32) {
 	k := &w.controllers[c]
-	if k.dead || k.driven {
+	if k.driven {
 		return
 	}
 	k.driven = true
@@ -163,7 +169,7 @@ func (w *swarm) act(c int32, a origin.Action) {
 	switch a.Kind {
 	case origin.Advertise:
 		d.advertised = append(d.advertised, int32(a.Block.Piece))
-		w.post(event{at: w.now + 2*w.delay, kind: evAdvertise, a: f, b: int32(a.Block.Piece)})
+		w.post(event{at: w.now + 2*delay, kind: evAdvertise, a: f, b: int32(a.Block.Piece)})
 	case origin.Send:
 		d.queue = append(d.queue, a.Block)
 		if !d.ready && d.busy == 0 {
@@ -228,7 +234,7 @@ func (w *swarm) askAgain(p, piece int32) {
 	for _, f := range w.nodes[p].feeds {
 		for _, shown := range w.feeds[f].advertised {
 			if shown == piece && w.feeds[f].joined {
-				w.post(event{at: w.now + w.delay, kind: evAdvertise, a: f, b: piece})
+				w.post(event{at: w.now + delay, kind: evAdvertise, a: f, b: piece})
 			}
 		}
 	}
@@ -238,7 +244,7 @@ func (w *swarm) askAgain(p, piece int32) {
 // controller gets the same share of a downlink as a node.
 func (w *swarm) serveFeeds(c int32) {
 	k := &w.controllers[c]
-	for !k.dead && !k.sending && len(k.ring) > 0 {
+	for !k.sending && len(k.ring) > 0 {
 		f := k.ring[0]
 		k.ring = k.ring[1:]
 		d := &w.feeds[f]
@@ -255,17 +261,25 @@ func (w *swarm) serveFeeds(c int32) {
 			length += b.Length
 		}
 		left := k.up.take(w.now, length)
-		ends := max(left, k.cores.take(w.now, length, w.cpu.controller),
+		ends := max(left, k.cores.take(w.now, length),
 			w.rackDown[w.nodes[d.node].rack].take(w.now, length), w.download(d.node, length))
 		k.sending = true
-		k.sent += length
-		d.pending += length
+		w.countOriginSent(length)
 		if left == ends {
 			w.post(event{at: ends, kind: evBlock, a: f, b: 1})
 			return
 		}
 		w.post(event{at: left, kind: evOriginUp, a: c})
 		w.post(event{at: ends, kind: evBlock, a: f})
+	}
+}
+
+// countOriginSent counts bytes that a controller sends, and causes the fault at half of the image.
+func (w *swarm) countOriginSent(length int64) {
+	before := w.originSent
+	w.originSent += length
+	if before < w.Size/2 && w.originSent >= w.Size/2 {
+		w.losePower()
 	}
 }
 
@@ -276,7 +290,7 @@ func (w *swarm) blockDone(e event) {
 	if e.b == 1 {
 		k.sending = false
 	}
-	if d.joined && !k.dead && w.alive(d.node) {
+	if d.joined && w.alive(d.node) {
 		blocks := d.queue[:d.busy]
 		d.queue, d.busy = d.queue[d.busy:], 0
 		if len(d.queue) > 0 {
@@ -288,7 +302,7 @@ func (w *swarm) blockDone(e event) {
 			w.arrived(d, b)
 		}
 		if len(d.deferred) > 0 {
-			w.post(event{at: w.now + w.delay, kind: evAdvertise, a: e.a, b: d.deferred[0]})
+			w.post(event{at: w.now + delay, kind: evAdvertise, a: e.a, b: d.deferred[0]})
 			d.deferred = d.deferred[1:]
 		}
 	}
@@ -302,14 +316,13 @@ func (w *swarm) arrived(d *feed, b origin.Block) {
 	if b.Begin+b.Length < begin+length {
 		return
 	}
-	d.pending -= length
 	for i, a := range d.requested {
 		if a == (fragment{piece, part}) {
 			d.requested = append(d.requested[:i], d.requested[i+1:]...)
 			break
 		}
 	}
-	w.receive(d.node, piece, part, length, &w.controllers[d.controller].useful)
+	w.receive(d.node, piece, part)
 }
 
 // closeFeed closes a connection to a controller.
@@ -321,14 +334,13 @@ func (w *swarm) closeFeed(f int32) {
 	k := &w.controllers[d.controller]
 	joined := d.joined
 	d.open, d.joined = false, false
-	w.tally.dropped += d.pending
-	d.queue, d.advertised, d.deferred, d.pending, d.busy = nil, nil, nil, 0, 0
+	d.queue, d.advertised, d.deferred, d.busy = nil, nil, nil, 0
 	asked := d.requested
 	d.requested = nil
 	for _, a := range asked {
 		w.release(d.node, a.piece, a.part)
 	}
-	if joined && !k.dead {
+	if joined {
 		delete(k.byPeer, d.peer)
 		k.origin.Leave(w.time(), d.peer)
 		w.applyActions(d.controller)
@@ -338,44 +350,12 @@ func (w *swarm) closeFeed(f int32) {
 // tick calls an origin's timer.
 func (w *swarm) tick(c int32) {
 	k := &w.controllers[c]
-	if k.wake > w.now || k.dead {
+	if k.wake > w.now {
 		return
 	}
 	k.wake = never
 	k.origin.Tick(w.time())
 	w.applyActions(c)
-}
-
-// killController kills the first live controller.
-func (w *swarm) killController() {
-	for c := range w.controllers {
-		k := &w.controllers[c]
-		if k.dead {
-			continue
-		}
-		k.dead = true
-		for f := range w.feeds {
-			if w.feeds[f].controller == int32(c) {
-				w.closeFeed(int32(f))
-			}
-		}
-		w.post(event{at: w.now + int64(w.Net.Lag), kind: evShare})
-		return
-	}
-}
-
-// share divides the pieces among the live controllers.
-func (w *swarm) share() {
-	var left []int
-	for c := range w.controllers {
-		if !w.controllers[c].dead {
-			left = append(left, c)
-		}
-	}
-	for i, c := range left {
-		w.controllers[c].origin.Share(w.time(), i, len(left))
-		w.applyActions(int32(c))
-	}
 }
 
 // check records the first error of an origin, which is an error of the model.

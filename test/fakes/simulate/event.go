@@ -12,23 +12,20 @@ const never = math.MaxInt64
 type kind uint8
 
 const (
-	evArrive     kind = iota // node a starts
-	evAsk                    // node a reports to its controllers
+	evAsk        kind = iota // node a sends report b
+	evExchange               // controller a fetches the observations of controller b
 	evConnect                // node a connects to node b
 	evDone                   // the fragment on half-edge a has arrived; b: the uplink is free, too
 	evFree                   // the uplink of node a is free
 	evHave                   // node a announces piece b
 	evNudge                  // node a checks its last fragments for slow senders
-	evDisconnect             // the peers of node a disconnect it
-	evFail                   // failure a happens
-	evJoin                   // node a connects to controller b
+	evDisconnect             // the peers of node a give up on it
+	evJoin                   // feed a is connected
 	evAdvertise              // piece b was advertised on feed a, and its requests arrive
 	evBlock                  // the blocks of feed a have arrived; b: the uplink is free, too
 	evOriginUp               // the uplink of controller a is free
 	evTick                   // controller a has a timer
-	evShare                  // the remaining controllers divide the pieces
-	evNotice                 // controllers notice that node a is dead
-	evWatch                  // check for progress
+	evTimeout                // feed a times out
 )
 
 // An event has a time. The meaning of a and b depends on its kind; gen is that of the link.

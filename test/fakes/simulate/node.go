@@ -2,59 +2,11 @@ package simulate
 
 import (
 	"math/bits"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
-	"time"
-
-	"github.com/samara-hpc/samara/internal/swarm/tracker"
-	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 
 const callTrip = 4 // messages until the bitfields are exchanged
-
-// arrive starts a node.
-func (w *swarm) arrive(p int32) {
-	n := &w.nodes[p]
-	if n.mode != absent {
-		return // it died before
-	}
-	n.mode, n.arrived, n.progressed = fetching, w.now, w.now
-	w.post(event{at: w.now + rand64(w.random, int64(w.Net.Jitter)), kind: evAsk, a: p})
-}
-
-func rand64(r *rand.Rand, below int64) int64 {
-	if below <= 0 {
-		return 0
-	}
-	return r.Int64N(below)
-}
-
-// ask reports to the controllers, and connects to the peers of the response.
-func (w *swarm) ask(p int32) {
-	n := &w.nodes[p]
-	if n.mode != fetching {
-		return
-	}
-	if w.graph != nil {
-		w.follow(p)
-		return
-	}
-	w.report(p)
-	starving := w.now-n.progressed > int64(starvingAfter)
-	if w.changes > 0 && tracker.GraphExpired(len(w.members), w.changes, time.Duration(w.now-w.dated)) {
-		w.buildPeerGraph()
-	}
-	a := w.peerGraph.PeersFor(peerselect.Request{Name: w.names[p], Rack: w.racks[n.rack], Starving: starving})
-	w.prune(p, a.Peers)
-	for _, peer := range a.Peers {
-		w.call(p, nodeAt(peer))
-	}
-	if a.Origin {
-		w.callControllers(p)
-	}
-	w.askLater(p)
-}
 
 // prune disconnects peers that the node dialed and that are no longer named, like seeder's Download.Prune.
 func (w *swarm) prune(p int32, named []netip.AddrPort) {
@@ -70,7 +22,7 @@ func (w *swarm) prune(p int32, named []netip.AddrPort) {
 			surplus = append(surplus, h)
 		}
 	}
-	if kept < enoughPeers {
+	if len(named) < enoughPeers || kept < enoughPeers/2 {
 		return
 	}
 	for _, h := range surplus {
@@ -78,56 +30,12 @@ func (w *swarm) prune(p int32, named []netip.AddrPort) {
 	}
 }
 
-// askLater schedules the next report, with a jitter of a quarter.
-func (w *swarm) askLater(p int32) {
-	d := int64(tracker.ReportInterval(w.nodes[p].responses, w.reported))
-	w.nodes[p].responses++
-	w.post(event{at: w.now + d*3/4 + rand64(w.random, d/2+1), kind: evAsk, a: p})
-}
-
-// follow connects a node to the peers of the scenario's graph, and to every controller.
-func (w *swarm) follow(p int32) {
-	for _, peer := range w.graph(int(p)) {
-		w.call(p, int32(peer))
-	}
-	w.callControllers(p)
-	w.askLater(p)
-}
-
-// report tells the controllers what a node has.
-func (w *swarm) report(p int32) {
-	n := &w.nodes[p]
-	holding := peerselect.HoldsSome
-	if n.mode == complete {
-		holding = peerselect.HoldsAll
-	}
-	if !n.known {
-		w.reported++
-	}
-	if !n.known || n.holding != holding {
-		n.known, n.holding = true, holding
-		w.changes++
-	}
-}
-
-// buildPeerGraph rebuilds the controllers' graph of peers.
-func (w *swarm) buildPeerGraph() {
-	w.members = w.members[:0]
-	for i := range w.nodes {
-		if n := &w.nodes[i]; n.known {
-			w.members = append(w.members, peerselect.Member{Name: w.names[i], Rack: w.racks[n.rack], Addr: address(int32(i)),
-				Holding: n.holding, Alive: !n.lost})
-		}
-	}
-	w.peerGraph, w.dated, w.changes = peerselect.New(w.members, w.Seed), w.now, 0
-}
-
 // call connects p to q, unless it is connected or full.
 func (w *swarm) call(p, q int32) {
 	if p == q || w.nodes[p].degree >= maxLinks || w.linked(p, q) {
 		return
 	}
-	w.post(event{at: w.now + callTrip*w.delay, kind: evConnect, a: p, b: q})
+	w.post(event{at: w.now + callTrip*delay, kind: evConnect, a: p, b: q})
 }
 
 func (w *swarm) linked(p, q int32) bool {
@@ -183,8 +91,6 @@ func (w *swarm) disconnect(h int32) {
 	w.count(q, p, ^uint8(0))
 	for _, l := range was {
 		if l.state == busy {
-			_, length := w.part(l.piece, l.part)
-			w.tally.dropped += length
 			w.release(l.peer, l.piece, l.part)
 		}
 	}
@@ -210,63 +116,34 @@ func (w *swarm) forget(h int32) {
 	n.ringLen = kept
 }
 
-// disconnectAll closes all connections of a node.
-func (w *swarm) disconnectAll(n int32) {
+// disconnectPeers closes the connections of a node to other nodes.
+func (w *swarm) disconnectPeers(n int32) {
 	for s := range int32(maxLinks) {
 		if h := n*maxLinks + s; w.links[h].peer >= 0 {
 			w.disconnect(h)
 		}
 	}
-	for _, f := range w.nodes[n].feeds {
-		w.closeFeed(f)
-	}
-	w.nodes[n].mode = gone
 }
 
-// fail applies a failure.
-func (w *swarm) fail(f Failure) {
-	if f.Kind == ControllerDies {
-		for range f.Count {
-			w.killController()
-		}
-		return
-	}
-	var there []int32
-	for i := range w.nodes {
-		if m := w.nodes[i].mode; m == fetching || m == complete {
-			there = append(there, int32(i))
+// losePower takes the power of the scenario's number of nodes, and first of those to which a controller is sending.
+func (w *swarm) losePower() {
+	var fed, others []int32
+	for _, n := range w.random.Perm(w.Nodes) {
+		if slices.ContainsFunc(w.nodes[n].feeds, func(f int32) bool { return len(w.feeds[f].queue) > 0 }) {
+			fed = append(fed, int32(n))
+		} else if w.nodes[n].mode != complete {
+			others = append(others, int32(n))
 		}
 	}
-	w.random.Shuffle(len(there), func(i, j int) { there[i], there[j] = there[j], there[i] })
-	for _, n := range there[:min(f.Count, len(there))] {
-		w.failNode(n, f.Kind)
-	}
-}
-
-// failNode makes a node fail.
-func (w *swarm) failNode(n int32, kind Fault) {
-	if w.nodes[n].mode == fetching {
-		w.tally.failed++
-		w.tally.unfinished += int64(w.pieces) - int64(w.nodes[n].haves)
-	}
-	lag := int64(w.Net.Lag)
-	switch kind {
-	case Dies:
-		w.nodes[n].mode = gone
-		w.disconnectAll(n)
-		lag = w.delay
-	default:
+	for _, n := range append(fed, others...)[:w.Fault.Count] {
 		w.nodes[n].mode = silent
+		w.waiting--
 		w.stuck(n)
-		w.post(event{at: w.now + lag, kind: evDisconnect, a: n})
+		w.post(event{at: w.now + int64(stealAfter), kind: evDisconnect, a: n})
+		for _, f := range w.nodes[n].feeds {
+			w.post(event{at: w.now + int64(ackTimeout), kind: evTimeout, a: f})
+		}
 	}
-	w.post(event{at: w.now + lag, kind: evNotice, a: n})
-}
-
-// notice records that controllers know that a node is dead.
-func (w *swarm) notice(n int32) {
-	w.nodes[n].lost = true
-	w.changes++
 }
 
 const maxCandidates = 64 // pieces that are compared before one is chosen
@@ -330,7 +207,7 @@ func (w *swarm) take(p int32, t *partial) uint8 {
 // chooseSlow returns a fragment that p is receiving from a much slower sender than q.
 func (w *swarm) chooseSlow(p, q int32) (piece int32, part uint8, ok bool) {
 	n := &w.nodes[p]
-	soon := w.now + 2*w.delay + 3*int64(float64(w.partLength)*w.up[q].perByte*float64(w.nodes[q].ringLen+1))
+	soon := w.now + 2*delay + 3*int64(float64(w.partLength)*w.up[q].perByte*float64(w.nodes[q].ringLen+1))
 	for i := range n.partials {
 		t := &n.partials[i]
 		for rest := t.taken &^ t.got &^ t.twice; rest != 0 && w.has(q, t.piece); rest &= rest - 1 {

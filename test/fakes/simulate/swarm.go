@@ -4,24 +4,27 @@ import (
 	"fmt"
 	"math/bits"
 	"math/rand/v2"
-	"net/netip"
 	"time"
 
-	"github.com/samara-hpc/samara/seeder/peerselect"
+	"github.com/samara-hpc/samara/test/fakes/virtualswarm"
 )
 
 // Settings of a node's client, from package seeder and anacrolix/torrent v1.62.
 const (
-	maxLinks      = 24       // connections per node
-	enoughPeers   = 8        // seeder.enoughPeers
-	maxAhead      = 64       // fragments that wait on one connection
-	fragmentUnit  = 64 << 10 // the shortest request; a fragment is a multiple of it
-	fineParts     = 4        // fragments per piece
-	coarseParts   = 2        // the same from largeSwarm on
-	largeSwarm    = 100      // nodes
-	starvingAfter = 10 * time.Second
-	stalledAfter  = 10 * time.Minute
+	maxLinks     = 24                     // connections per node
+	enoughPeers  = 8                      // seeder.enoughPeers
+	maxAhead     = 64                     // fragments that wait on one connection
+	fragmentUnit = 64 << 10               // the shortest request; a fragment is a multiple of it
+	fineParts    = 4                      // fragments per piece
+	coarseParts  = 2                      // the same from largeSwarm on
+	largeSwarm   = 100                    // nodes
+	queueTime    = 50 * time.Millisecond  // of the requests that a node keeps pending at a peer
+	stealAfter   = 100 * time.Millisecond // a request to a silent peer moves to another one
+	ackTimeout   = 10 * time.Second       // a connection to a silent peer is closed
 )
+
+// delay is the time of a message, including its wait behind other data.
+const delay = int64(500 * time.Microsecond)
 
 // mode is the state of a node.
 type mode uint8
@@ -30,8 +33,7 @@ const (
 	absent   mode = iota // not started
 	fetching             // incomplete
 	complete
-	silent // frozen or without power, not noticed by peers
-	gone   // noticed
+	silent // without power
 )
 
 // A link is one direction of a connection, from a node to peer. Node n has links[n*maxLinks:(n+1)*maxLinks]; an index
@@ -70,71 +72,59 @@ type partial struct {
 
 // A node is a member of the swarm. Data per piece is in arrays of swarm.
 type node struct {
-	class, rack int32
-	mode        mode
-	known       bool // to the controllers
-	lost        bool // noticed by the controllers
-	holding     peerselect.Holding
-	sending     bool // its uplink is busy
-	nudged      bool // an evNudge is queued
-	degree      uint8
-	ringHead    uint8
-	ringLen     uint8
-	ring        [maxLinks]uint8 // ready links in the order in which they are served
-	haves       int32
-	wants       int32 // pieces with fragments that are not requested
-	responses   int   // to its reports
-	partials    []partial
-	feeds       []int32 // connections to controllers
-	arrived     int64
-	first       int64 // time of the first byte; -1: none yet
-	progressed  int64 // time of the last piece
-	completed   int64
+	rack     int32
+	home     int32 // the controller to which it reports
+	mode     mode
+	sending  bool // its uplink is busy
+	nudged   bool // an evNudge is queued
+	degree   uint8
+	ringHead uint8
+	ringLen  uint8
+	ring     [maxLinks]uint8 // ready links in the order in which they are served
+	haves    int32
+	wants    int32 // pieces with fragments that are not requested
+	reports  int32 // that it has sent
+	partials []partial
+	feeds    []int32 // connections to controllers
 }
 
 // A swarm is the state of a run.
 type swarm struct {
-	Scenario
+	virtualswarm.Scenario
+	seed   uint64
 	now    int64
 	events queue
 	random *rand.Rand
 
 	pieces, words int
 	partLength    int64
-	cpu           nanos
-	delay         int64
 
-	nodes     []node
-	names     []string
-	racks     []string
-	links     []link
-	pipelines []pipeline // by half-edge
-	have      []uint64   // words per node: pieces it has
-	want      []uint64   // words per node: pieces with fragments that are not requested
-	avail     []uint8    // pieces per node: neighbours that have it
-	up, down  []line
-	processor []processor
-	serial    []line
-	rackUp    []line
-	rackDown  []line
+	nodes              []node
+	names              []string
+	racks              []string
+	links              []link
+	pipelines          []pipeline // by half-edge
+	have               []uint64   // words per node: pieces it has
+	want               []uint64   // words per node: pieces with fragments that are not requested
+	avail              []uint8    // pieces per node: neighbours that have it
+	up, down           []line
+	sending, receiving []line // processors
+	rackUp             []line
+	rackDown           []line
 
 	controllers []controller
 	feeds       []feed
 
-	members   []peerselect.Member // of graph
-	peerGraph *peerselect.Graph
-	dated     int64 // time of graph
-	changes   int   // reported since
-	reported  int   // nodes that have reported
-
-	tally tally
-	err   error
+	waiting                   int   // live nodes that are not complete
+	progressed, lastCompleted int64 // when a node last got a piece, and its last piece
+	originSent, sent, crossed int64 // bytes of controllers, of nodes, and of nodes to other racks
+	err                       error
 }
 
-// newSwarm prepares a checked and filled scenario.
-func newSwarm(s Scenario) (*swarm, error) {
-	w := &swarm{Scenario: s, random: rand.New(rand.NewPCG(s.Seed, 0x5a3a7a)), delay: int64(s.Net.Delay)}
-	w.cpu = s.Costs.nanos()
+// newSwarm prepares a run.
+func newSwarm(s virtualswarm.Scenario, seed uint64) (*swarm, error) {
+	s.PieceLength = s.Piece()
+	w := &swarm{Scenario: s, seed: seed, random: rand.New(rand.NewPCG(seed, 0x5a3a7a)), waiting: s.Nodes}
 	w.pieces = int((s.Size-1)/w.PieceLength + 1)
 	w.words = (w.pieces + 63) / 64
 	parts := int64(fineParts)
@@ -144,7 +134,6 @@ func newSwarm(s Scenario) (*swarm, error) {
 	w.partLength = (w.PieceLength + parts - 1) / parts
 	w.partLength = min(w.PieceLength, (w.partLength+fragmentUnit-1)/fragmentUnit*fragmentUnit)
 	w.nodes = make([]node, s.Nodes)
-	w.processor = make([]processor, s.Nodes)
 	w.names = make([]string, s.Nodes)
 	w.links = make([]link, s.Nodes*maxLinks)
 	w.pipelines = make([]pipeline, s.Nodes*maxLinks)
@@ -157,53 +146,26 @@ func newSwarm(s Scenario) (*swarm, error) {
 	racks := (s.Nodes + s.RackSize - 1) / s.RackSize
 	for r := range racks {
 		w.racks = append(w.racks, fmt.Sprintf("r%04d", r))
-		w.rackUp = append(w.rackUp, newLine(s.RackUplink, s.Net.Overhead))
-		w.rackDown = append(w.rackDown, newLine(s.RackUplink, s.Net.Overhead))
+		w.rackUp = append(w.rackUp, newLine(s.Uplink, s.Overhead))
+		w.rackDown = append(w.rackDown, newLine(s.Uplink, s.Overhead))
 	}
 	w.addNodes()
 	return w, w.addControllers()
 }
 
 func (w *swarm) addNodes() {
-	class := make([]int32, w.Nodes)
-	shuffled := w.random.Perm(w.Nodes)
-	for c, o := range w.Others {
-		for _, n := range shuffled[:o.Count] {
-			class[n] = int32(c + 1)
-		}
-		shuffled = shuffled[o.Count:]
-	}
-	for i := range w.nodes {
-		c := w.class(class[i])
+	for i, turn := range w.random.Perm(w.Nodes) {
 		w.names[i] = fmt.Sprintf("n%05d", i)
-		n := &w.nodes[i]
-		n.class, n.rack, n.first, n.wants = class[i], int32(i/w.RackSize), -1, int32(w.pieces)
-		w.up = append(w.up, newLine(c.Up, w.Net.Overhead))
-		w.down = append(w.down, newLine(c.Down, w.Net.Overhead))
-		w.serial = append(w.serial, newLine(w.Costs.Serial, 0))
+		w.nodes[i] = node{rack: int32(i / w.RackSize), home: w.random.Int32N(int32(w.Controllers)), wants: int32(w.pieces)}
+		w.up = append(w.up, newLine(w.Link, w.Overhead))
+		w.down = append(w.down, newLine(w.Link, w.Overhead))
+		w.sending = append(w.sending, newLine(w.Costs.SendRate(), 0))
+		w.receiving = append(w.receiving, newLine(w.Costs.ReceiveRate(), 0))
 		for p := range w.pieces {
 			w.want[i*w.words+p/64] |= 1 << (p % 64)
 		}
+		w.askIn(int32(i), w.Over*time.Duration(turn)/time.Duration(w.Nodes))
 	}
-	i := 0
-	for _, a := range w.Arrivals {
-		for k := range a.Nodes {
-			at := int64(a.At) + int64(float64(a.Over)*float64(k)/float64(a.Nodes))
-			w.post(event{at: at, kind: evArrive, a: int32(i)})
-			i++
-		}
-	}
-	for f := range w.Failures {
-		w.post(event{at: int64(w.Failures[f].At), kind: evFail, a: int32(f)})
-	}
-	w.post(event{at: int64(stalledAfter), kind: evWatch})
-}
-
-func (w *swarm) class(i int32) Class {
-	if i == 0 {
-		return w.Node
-	}
-	return w.Others[i-1]
 }
 
 func (w *swarm) post(e event) { w.events.push(e) }
@@ -256,22 +218,11 @@ func (w *swarm) count(n, of int32, d uint8) {
 	}
 }
 
-// address returns the address of node n for peerselect.
-func address(n int32) netip.AddrPort {
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(n >> 16), byte(n >> 8), byte(n)}), 6881)
-}
-
-func nodeAt(a netip.AddrPort) int32 {
-	b := a.Addr().As4()
-	return int32(b[1])<<16 | int32(b[2])<<8 | int32(b[3])
-}
-
 // A line is a link in one direction, or a serial stage. It passes bytes at a rate, first come, first served. A
 // fragment occupies all lines on its way from the moment it is sent, and arrives when the slowest has passed it.
 type line struct {
 	perByte float64 // nanoseconds; 0: no limit
 	busy    int64   // until that time
-	bytes   int64   // passed in total
 }
 
 func newLine(rate, overhead float64) line {
@@ -283,18 +234,9 @@ func newLine(rate, overhead float64) line {
 
 // take passes n bytes from now on, and returns when the last one has passed.
 func (l *line) take(now, n int64) int64 {
-	l.bytes += n
 	if l.perByte == 0 {
 		return now
 	}
 	l.busy = max(l.busy, now) + int64(float64(n)*l.perByte)
 	return l.busy
-}
-
-// use returns the utilization until end, from 0 to 1.
-func (l *line) use(end int64) float64 {
-	if end <= 0 {
-		return 0
-	}
-	return min(1, float64(l.bytes)*l.perByte/float64(end))
 }

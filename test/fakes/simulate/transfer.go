@@ -35,11 +35,11 @@ func (w *swarm) serve(q int32) {
 	}
 }
 
-// request fills the pipeline from q to p with what it carries in Net.Queue, and with one fragment at least. A duplicate
+// request fills the pipeline from q to p with what it carries in queueTime, and with one fragment at least. A duplicate
 // is requested only if it is sent at once.
 func (w *swarm) request(p, q int32, pipe *pipeline) {
 	for n := int64(len(pipe.ahead)); n < maxAhead; n++ {
-		if n > 0 && (pipe.gap == 0 || (n+1)*pipe.gap > int64(w.Net.Queue) || w.nodes[p].wants == 0) {
+		if n > 0 && (pipe.gap == 0 || (n+1)*pipe.gap > int64(queueTime) || w.nodes[p].wants == 0) {
 			return
 		}
 		piece, part, ok := w.choose(p, q)
@@ -66,8 +66,8 @@ func (p *pipeline) next(now int64) fragment {
 
 // download passes n bytes of one connection through node p's downlink and cores, and returns when they have passed.
 func (w *swarm) download(p int32, n int64) int64 {
-	return max(w.down[p].take(w.now, n), w.serial[p].take(w.now, n), w.processor[p].take(w.now, n, w.cpu.download),
-		w.now+int64(float64(n)*w.cpu.connection))
+	connection := newLine(w.Costs.Connection, 0)
+	return max(w.down[p].take(w.now, n), w.receiving[p].take(w.now, n), connection.take(w.now, n))
 }
 
 // send sends a fragment from q.
@@ -76,14 +76,14 @@ func (w *swarm) send(q, h int32, f fragment) {
 	p := l.peer
 	_, length := w.part(f.piece, f.part)
 	left := w.up[q].take(w.now, length)
-	ends := max(left, w.processor[q].take(w.now, length, w.cpu.upload), w.download(p, length))
+	ends := max(left, w.sending[q].take(w.now, length), w.download(p, length))
 	if from, to := w.nodes[q].rack, w.nodes[p].rack; from != to {
-		w.tally.crossed += length
+		w.crossed += length
 		ends = max(ends, w.rackUp[from].take(w.now, length), w.rackDown[to].take(w.now, length))
 	}
 	l.state, l.piece, l.part, l.ends = busy, f.piece, f.part, ends
 	w.nodes[q].sending = true
-	w.tally.sent += length
+	w.sent += length
 	if left == ends {
 		w.post(event{at: ends, kind: evDone, a: h, b: 1, gen: l.gen})
 		return
@@ -100,9 +100,8 @@ func (w *swarm) done(e event) {
 		w.nodes[q].sending = false
 	}
 	if l.gen == e.gen && l.state == busy && w.alive(q) && w.alive(l.peer) {
-		_, length := w.part(l.piece, l.part)
 		l.state = idle
-		w.receive(l.peer, l.piece, l.part, length, &w.tally.fromPeers)
+		w.receive(l.peer, l.piece, l.part)
 		w.wake(h)
 	}
 	w.serve(q)
@@ -113,12 +112,9 @@ func (w *swarm) alive(n int32) bool {
 	return m == fetching || m == complete
 }
 
-// receive adds a fragment to node p. It adds length to from unless the fragment is a duplicate.
-func (w *swarm) receive(p, piece int32, part uint8, length int64, from *int64) {
+// receive adds a fragment to node p, unless it is a duplicate.
+func (w *swarm) receive(p, piece int32, part uint8) {
 	n := &w.nodes[p]
-	if n.first < 0 {
-		n.first = w.now + w.delay
-	}
 	for i := range n.partials {
 		t := &n.partials[i]
 		if t.piece != piece {
@@ -127,21 +123,19 @@ func (w *swarm) receive(p, piece int32, part uint8, length int64, from *int64) {
 		if t.got&(1<<part) != 0 {
 			break
 		}
-		*from += length
 		t.got |= 1 << part
 		if t.got == t.all {
 			last := len(n.partials) - 1
 			n.partials[i] = n.partials[last]
 			n.partials = n.partials[:last]
-			verify := int64(float64(w.length(piece)) * w.cpu.verify)
-			w.post(event{at: w.now + 3*w.delay + verify, kind: evHave, a: p, b: piece})
+			verify := int64(float64(w.length(piece)) * w.Costs.Download)
+			w.post(event{at: w.now + 3*delay + verify, kind: evHave, a: p, b: piece})
 		}
 		if n.wants == 0 && n.mode == fetching {
 			w.nudgeLater(p)
 		}
 		return
 	}
-	w.tally.twice += length
 }
 
 // release makes p request a fragment again, because its sender will not send it.
@@ -182,7 +176,7 @@ func (w *swarm) askAll(p, piece int32) {
 func (w *swarm) nudgeLater(p int32) {
 	if n := &w.nodes[p]; !n.nudged {
 		n.nudged = true
-		w.post(event{at: w.now + 200*w.delay, kind: evNudge, a: p})
+		w.post(event{at: w.now + 200*delay, kind: evNudge, a: p})
 	}
 }
 
@@ -206,8 +200,10 @@ func (w *swarm) announce(p, piece int32) {
 	}
 	w.have[int(p)*w.words+int(piece>>6)] |= 1 << (piece & 63)
 	n.haves++
-	n.progressed = w.now
-	w.tally.pieces++
+	w.progressed = w.now
+	if n.haves == 1 {
+		w.askIn(p, firstPieceReport)
+	}
 	for s := range int32(maxLinks) {
 		l := &w.links[p*maxLinks+s]
 		if l.peer < 0 {
@@ -229,9 +225,9 @@ func (w *swarm) announce(p, piece int32) {
 func (w *swarm) finish(p int32) {
 	n := &w.nodes[p]
 	n.mode = complete
-	n.completed = w.now - 2*w.delay // the delays of the announcement do not count
+	w.lastCompleted = w.now - 2*delay // the delays of the announcement do not count
 	n.partials = nil
-	w.tally.complete++
+	w.waiting--
 	w.report(p)
 	for s := range int32(maxLinks) {
 		if l := w.links[p*maxLinks+s]; l.peer >= 0 && w.nodes[l.peer].mode == complete {
