@@ -11,9 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v4"
-
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
@@ -22,7 +19,7 @@ import (
 // limit bounds all of it.
 const limit = 15 * time.Minute
 
-// measure takes all figures.
+// measure takes the figures of the commands that only read, and that of the memory.
 func measure(ctx context.Context, o options, r *result) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -39,23 +36,11 @@ func measure(ctx context.Context, o options, r *result) error {
 
 // inMemory measures what a program does with the configuration of so many nodes by itself.
 func (r *result) inMemory(o options, nodes int) error {
-	d := site(nodes, "first")
-	document, err := text(d)
+	state, err := stateOf(site(nodes, "first"))
 	if err != nil {
 		return err
 	}
-	key := strconv.Itoa(nodes)
-	if r.decode[key], err = median(o.rounds, func(int) error {
-		var v map[string]any
-		return yaml.Unmarshal(document, &v)
-	}); err != nil {
-		return err
-	}
-	state, err := stateOf(d)
-	if err != nil {
-		return err
-	}
-	r.Resolve[key], err = median(o.rounds, func(int) error {
+	r.Resolve[strconv.Itoa(nodes)], err = median(o.rounds, func(int) error {
 		seen := 0
 		for n := range state.ResolveAll() {
 			if len(n.KernelArgs) == 3 {
@@ -85,39 +70,54 @@ func (b bench) measure(ctx context.Context, r *result) error {
 		if _, err := b.says(ctx, "added node n", "apply", "-f", b.path("site.yaml")); err != nil {
 			return err
 		}
-		var err error
+		err := b.addDecoding(ctx, r, n)
+		if err != nil {
+			return err
+		}
 		if r.NodeList[strconv.Itoa(n)], err = b.timeOf(ctx, fmt.Sprintf("n%05d", n-1), "node", "list"); err != nil {
 			return err
 		}
 	}
-	if err := b.changes(ctx, r); err != nil {
+	err := b.changeOften(ctx)
+	if err != nil {
 		return err
 	}
-	var err error
 	if r.Memory, err = b.memory(); err != nil {
 		return err
 	}
 	return b.status(ctx, r)
 }
 
-// changes measures what becomes of all nodes at once.
-func (b bench) changes(ctx context.Context, r *result) error {
+// addDecoding measures the decoding of site.yaml, which has so many nodes, unless r has that figure.
+func (b bench) addDecoding(ctx context.Context, r *result, nodes int) error {
+	key := strconv.Itoa(nodes)
+	if r.decode[key] > 0 {
+		return nil
+	}
+	var all costs
+	for range b.rounds {
+		c, err := decodingCost(ctx, "-decode", b.path("site.yaml"))
+		if err != nil {
+			return err
+		}
+		all = append(all, c)
+	}
+	r.decode[key], _ = all.medians()
+	return nil
+}
+
+// changeOften changes all nodes once in each round, so that the controller's memory includes a history.
+func (b bench) changeOften(ctx context.Context) error {
 	files := []string{"second.yaml", "site.yaml"} // either changes every node that the other has written
 	if err := b.write(files[0], site(many, "second")); err != nil {
 		return err
 	}
-	if err := b.write("profile.yaml", config.Documents{Profiles: []fleet.Profile{profile(everyone, "other")}}); err != nil {
-		return err
+	for round := range b.rounds {
+		if _, err := b.says(ctx, "set node n", "apply", "-f", b.path(files[round%len(files)])); err != nil {
+			return err
+		}
 	}
-	var err error
-	if r.Apply, err = median(b.rounds, func(round int) error {
-		_, err := b.says(ctx, "set node n", "apply", "-f", b.path(files[round%len(files)]))
-		return err
-	}); err != nil {
-		return err
-	}
-	r.Plan, err = b.timeOf(ctx, "applied at the next boot: n[00000-09999]", "plan", "-f", b.path("profile.yaml"))
-	return err
+	return nil
 }
 
 // timeOf returns the median of the milliseconds that a command takes, which must print a phrase.
