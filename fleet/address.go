@@ -16,19 +16,21 @@ import (
 // AddressOf returns the address that an interface has when its node boots from it, and by which controllers and other
 // nodes know it. That is IP6 if it is in a network, and IP is unset or only the IPv6 network has DHCP. Otherwise it is
 // IP, which may be unset.
-func (s State) AddressOf(i Interface) netip.Addr {
-	on6, known := s.NetworkOf(i.IP6)
-	if !known {
+func (s State) AddressOf(i Interface) netip.Addr { return s.addressOf(&i) }
+
+func (s *State) addressOf(i *Interface) netip.Addr {
+	on6 := s.networkOf(i.IP6)
+	if on6 == nil {
 		return i.IP
 	}
-	if on4, known := s.NetworkOf(i.IP); known && (on4.DHCP != DHCPOff || on6.DHCP == DHCPOff) {
+	if on4 := s.networkOf(i.IP); on4 != nil && (on4.DHCP != DHCPOff || on6.DHCP == DHCPOff) {
 		return i.IP
 	}
 	return i.IP6
 }
 
 // NetworkOfInterface returns the network of the address that AddressOf returns.
-func (s State) NetworkOfInterface(i Interface) (Network, bool) { return s.NetworkOf(s.AddressOf(i)) }
+func (s State) NetworkOfInterface(i Interface) (Network, bool) { return s.NetworkOf(s.addressOf(&i)) }
 
 // Prefix6Of returns the IPv6 address of an interface with the length of its prefix: its own setting, that of its
 // network, or 64. It is not valid if the interface has no IPv6 address.

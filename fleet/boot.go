@@ -121,7 +121,7 @@ func (s State) BootInterfaces(of Settings) []Interface {
 	awaitsMAC := len(known) == 0
 	if s.OverlayVersion() > 1 {
 		i, ok = s.Primary(of)
-		awaitsMAC = awaitsMAC || s.hasDHCP(i)
+		awaitsMAC = awaitsMAC || s.hasDHCP(&i)
 	}
 	if ok && awaitsMAC && !i.isInfiniBand() {
 		return []Interface{i}

@@ -15,20 +15,21 @@ func (s State) Primary(of Settings) (Interface, bool) {
 		first := slices.IndexFunc(of.Interfaces, func(i Interface) bool { return s.AddressOf(i).IsValid() })
 		return of.Interfaces[max(0, first)], true
 	}
-	var best Interface
+	var best *Interface
 	highest := -1
-	for _, i := range of.Interfaces {
+	for at := range of.Interfaces {
+		i := &of.Interfaces[at]
 		if rank := s.primaryRank(i); rank > highest || rank == highest && i.Name < best.Name {
 			best, highest = i, rank
 		}
 	}
-	return best, true
+	return *best, true
 }
 
 // primaryRank returns how well an interface suits as the primary one. Each property outweighs all that follow it.
-func (s State) primaryRank(i Interface) (rank int) {
+func (s *State) primaryRank(i *Interface) (rank int) {
 	for _, has := range [...]bool{
-		s.AddressOf(i).IsValid(),
+		s.addressOf(i).IsValid(),
 		!i.isInfiniBand(),
 		s.hasDHCP(i),
 		i.OnBoot == nil || *i.OnBoot,
@@ -43,7 +44,7 @@ func (s State) primaryRank(i Interface) (rank int) {
 }
 
 // hasDHCP reports whether an interface has an address in a network where controllers answer DHCP.
-func (s State) hasDHCP(i Interface) bool {
-	network, known := s.NetworkOfInterface(i)
-	return known && network.DHCP != DHCPOff
+func (s *State) hasDHCP(i *Interface) bool {
+	network := s.networkOf(s.addressOf(i))
+	return network != nil && network.DHCP != DHCPOff
 }

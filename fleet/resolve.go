@@ -3,6 +3,7 @@ package fleet
 import (
 	"fmt"
 	"iter"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -117,7 +118,11 @@ func (s State) resolve(n Node) Node { return *s.resolver()(&n) }
 // resolver returns a function that resolves nodes of s. It caches merged profiles, and each call overwrites the result
 // of the last: it is for one goroutine.
 func (s State) resolver() func(*Node) *Node {
-	merged := map[string]*Settings{}
+	type mergedProfiles struct {
+		Settings
+		ownTags, allTags map[string]string // of the last node; the next one often has the same
+	}
+	merged := map[string]*mergedProfiles{}
 	var resolved Node
 	return func(n *Node) *Node {
 		resolved = *n
@@ -125,15 +130,20 @@ func (s State) resolver() func(*Node) *Node {
 			key := strings.Join(n.Profiles, ",")
 			profiles, ok := merged[key]
 			if !ok {
-				profiles = new(Settings)
+				profiles = new(mergedProfiles)
 				for _, name := range s.ProfileOrder(n.Profiles) {
 					p, _ := s.Profile(name) // it exists: Edit checks that
 					profiles.merge(&p.Settings)
 				}
 				merged[key] = profiles
 			}
-			resolved.Settings = *profiles
+			if !ok || !maps.Equal(n.Tags, profiles.ownTags) {
+				profiles.ownTags, profiles.allTags = n.Tags, mergeMaps(profiles.Tags, n.Tags, laterText)
+			}
+			resolved.Settings = profiles.Settings
+			resolved.Tags = nil
 			resolved.Settings.merge(&n.Settings)
+			resolved.Tags = profiles.allTags
 		}
 		resolved.Settings.removeNegated()
 		s.keepUntilMoved(&resolved)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -311,5 +312,26 @@ func TestBMCInheritsEveryField(t *testing.T) {
 	var got BMC
 	if got.mergeFields(&all); !reflect.DeepEqual(got, all) {
 		t.Errorf("got %+v, want %+v", got, all)
+	}
+}
+
+// A resolver reuses the merged tags of the node before, which must not reach a node with other tags.
+func TestNodesWithTheSameProfilesKeepTheirOwnTags(t *testing.T) {
+	edit := Put(Profile{Name: "all", Settings: Settings{Tags: map[string]string{"role": "compute", "site": "x"}}})
+	own := []map[string]string{{"role": "login"}, {"role": "login"}, {"role": "io"}, nil, {"gpu": "1"}, {"gpu": "1"}}
+	for i, tags := range own {
+		n := Node{Name: fmt.Sprint("n", i), Profiles: []string{"all"}, Settings: Settings{Tags: tags}}
+		edit.Puts = append(edit.Puts, Object{Node: &n})
+	}
+	s, err := Draft(nil, edit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, n := range slices.Collect(s.ResolveAll()) {
+		want := map[string]string{"role": "compute", "site": "x"}
+		maps.Copy(want, own[i])
+		if !maps.Equal(n.Tags, want) {
+			t.Errorf("%s has the tags %v, want %v", n.Name, n.Tags, want)
+		}
 	}
 }

@@ -148,15 +148,23 @@ func (s State) Networks() iter.Seq[Network] { return values(s.networks) }
 
 // NetworkOf returns the network whose subnet contains a. Subnets never overlap.
 func (s State) NetworkOf(a netip.Addr) (Network, bool) {
-	if !a.IsValid() {
-		return Network{}, false
-	}
-	for n := range s.networks.all() {
-		if n.Subnet.Contains(a) {
-			return *n, true
-		}
+	if n := s.networkOf(a); n != nil {
+		return *n, true
 	}
 	return Network{}, false
+}
+
+// networkOf is NetworkOf without copies of the state and the network, which take longer than the search.
+func (s *State) networkOf(a netip.Addr) (found *Network) {
+	if a.IsValid() {
+		s.networks.root.ascend(nil, func(e *treeEntry[*Network]) bool {
+			if e.value.Subnet.Contains(a) {
+				found = e.value
+			}
+			return found == nil
+		})
+	}
+	return found
 }
 
 // Apply returns the state after e, at revision rev, which must be above s's. If e is refused, the error says why and

@@ -69,6 +69,9 @@ func (s splitName) compare(other splitName) int {
 
 // compareNumbers orders decimal digits by value, then by padding.
 func compareNumbers(a, b string) int {
+	if len(a) == len(b) {
+		return strings.Compare(a, b)
+	}
 	return cmp.Or(cmp.Compare(value(a), value(b)), cmp.Compare(len(a), len(b)))
 }
 
