@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -175,16 +176,62 @@ func (d *root) Resolver() (Resolver, error) {
 	return Resolver{texts(c.Servers), slices.Clone(c.Domains)}, nil
 }
 
-// checkedLinks returns the node's interfaces, which are parsed once for all templates. The error is the first fault
-// that keeps the overlay from writing its files.
-func (d *root) checkedLinks() (*netif.Config, error) {
-	d.reads(inCluster)
-	n := d.reads(inNetDevs)
-	if d.reads(inHostsFile); n.parsed == nil {
+// parsedLinks returns the node's interfaces, which are parsed once for all templates.
+func (d *root) parsedLinks() *netif.Config {
+	n := d.node
+	if n.parsed == nil {
 		servers := func(on fleet.Network) []netip.Addr { return d.site.nameServers(n, on) }
 		n.parsed = netif.ParseWithServers(d.site.State, n.interfaces, servers)
 	}
-	for _, f := range n.parsed.Faults(d.overlay) {
+	return n.parsed
+}
+
+// linkInputs are what parsedLinks reads besides the interfaces.
+const linkInputs inputSet = 1<<inCluster | 1<<inHostsFile
+
+// A knownLayout is the result of root.layout for a node, and what it was computed of.
+type knownLayout struct {
+	interfaces []fleet.Interface
+	others     string
+	digest     fleet.Digest
+}
+
+// layout returns the digest of inLayout. The templates that come with Samara only copy a node's MAC and IP addresses
+// into files, and it is the parser that finds what is wrong with them. So a check parses the interfaces of each node,
+// and runs these templates once for all nodes that have the same faults and differ only in those addresses.
+func (d *root) layout() fleet.Digest {
+	if !d.checking {
+		return digestOf(nil) // no result has this key, so that no node gets the files of another
+	}
+	of, known := &d.node.interfaces, d.layouts[d.node.id]
+	others := strconv.Itoa(d.site.State.OverlayVersion()) + string(d.appendKey(nil, linkInputs)) + of.PrimaryNetwork
+	if known.others == others && reflect.DeepEqual(known.interfaces, of.Interfaces) {
+		return known.digest
+	}
+	c := d.parsedLinks()
+	links := newLinks(c)
+	for _, l := range links {
+		l.MAC = strconv.Itoa(len(l.MAC))
+		hasToken := l.Token() != ""
+		for i, address := range l.Addresses {
+			l.Addresses[i] = strconv.FormatBool(strings.Contains(address, ":")) + strconv.FormatBool(hasToken)
+		}
+	}
+	known = knownLayout{of.Interfaces, others, digestOf([]any{links, c.Servers, c.Domains, c.AllFaults()})}
+	d.layouts[d.node.id] = known
+	return known.digest
+}
+
+// checkedLinks is parsedLinks for a template. The error is the first fault that keeps the overlay from writing its
+// files.
+func (d *root) checkedLinks() (*netif.Config, error) {
+	if d.checking && d.shipped && d.site.State.OverlayVersion() > 1 {
+		d.read |= 1<<inCluster | 1<<inLayout
+	} else {
+		d.read |= linkInputs | 1<<inNetDevs
+	}
+	c := d.parsedLinks()
+	for _, f := range c.Faults(d.overlay) {
 		switch {
 		case f.Severity == netif.Fatal && d.site.State.OverlayVersion() > 1:
 			return nil, tagvalue.Fault{Field: f.Field, Reason: f.Reason}
@@ -192,7 +239,7 @@ func (d *root) checkedLinks() (*netif.Config, error) {
 			d.warn(f.String())
 		}
 	}
-	return n.parsed, d.checkPartitions(n.parsed.Links)
+	return c, d.checkPartitions(c.Links)
 }
 
 // warnsOfLinks reports whether this overlay gives the warnings about interfaces. Several overlays read the same values,

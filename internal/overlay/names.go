@@ -21,12 +21,15 @@ func (d *root) HostNames() (lines []string) {
 	if n := d.reads(inHostsFile).resolved; n.HostsFile == fleet.HostsOwn {
 		return append(lines, hostnames.Lines(d.site.State, slices.Values([]fleet.Node{n}), d.hostsTurn())...)
 	}
-	d.reads(inNodes)
+	d.reads(inHostLines)
 	return append(lines, d.site.hostNames(d.hostsTurn())...)
 }
 
 // hostNames returns the lines of /etc/hosts for all nodes and records.
 func (s *Site) hostNames(turn int) []string {
+	if turn == 0 {
+		return s.hostLines()
+	}
 	return hostnames.Lines(s.State, s.State.ResolveAll(), turn)
 }
 
@@ -49,6 +52,7 @@ func (d *root) ownHosts() any {
 
 // DNS returns the name servers that the node's network gives it.
 func (d *root) DNS() []string {
+	d.reads(inNetDevs)
 	return texts(d.site.nameServers(d.reads(inHostsFile), d.network()))
 }
 

@@ -48,12 +48,16 @@ type Renderer struct {
 	announce  func(node, overlay, path string) // called before each template, and with empty names after it
 	rejected  map[string]string                // why templates are not tried with this site, by overlay and path
 	shapes    map[string][]Failure             // what checkFiles has found with this site; see shapeOf
+	layouts   map[string]knownLayout           // by node
 	cached    int                              // bytes of the contents of all results
 }
 
 // maxCached bounds Renderer.cached. A template that reads both its node's name and all nodes has a large result for
 // each. Results that nodes share may take twice as much.
 const maxCached = 256 << 20
+
+// maxLayouts bounds Renderer.layouts, to about twice the nodes of the largest cluster.
+const maxLayouts = 100_000
 
 // An execution is the template that is being rendered.
 type execution struct {
@@ -109,6 +113,9 @@ func (r *Renderer) SetSite(s *Site) {
 	s.init()
 	r.site, r.overlays, r.shapes, r.cached = s, map[string]layers{}, map[string][]Failure{}, 0
 	r.round++
+	if r.layouts == nil || len(r.layouts) > maxLayouts {
+		r.layouts = map[string]knownLayout{}
+	}
 	for id, t := range r.templates {
 		if t.round < r.round-2 {
 			delete(r.templates, id)
@@ -182,7 +189,9 @@ func (r *Renderer) root(node string, image fleet.ImageRef) (fleet.Node, *root, e
 		image = r.site.imageOf(n)
 	}
 	n = r.site.State.WithArchOf(n, image)
-	return n, &root{site: r.site, node: newNode(r.site.State, n), image: image, server: r.site.serverOf(n)}, nil
+	of := &root{site: r.site, node: newNode(r.site.State, n), image: image, server: r.site.serverOf(n)}
+	of.layouts = r.layouts
+	return n, of, nil
 }
 
 // idOf returns a hash of the files of system or runtime overlays. Files have the digest of their content.

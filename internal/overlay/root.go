@@ -47,6 +47,9 @@ const (
 	inStored                  // the node as it is stored, and all profiles
 	inHostsFile               // whether its hosts file lists only the node, and then its names
 	inHostsTurn               // the order in which its hosts file has the addresses of a name
+	inHostLines               // the lines of all nodes in a hosts file
+	inNetwork                 // the network of its own address
+	inLayout                  // in a check, its interfaces without their own addresses; see layout
 	numInputs
 )
 
@@ -90,6 +93,8 @@ func (d *root) values(i input) any {
 		return d.ownHosts()
 	case inHostsTurn:
 		return d.hostsTurn()
+	case inNetwork:
+		return d.ownNetwork().Name
 	case inServer:
 		return d.server
 	case inChecking:
@@ -97,7 +102,7 @@ func (d *root) values(i input) any {
 	case inChanged:
 		return d.changed
 	case inImageFiles:
-		return []any{d.image, d.site.digest(inImageFiles)}
+		return [...]any{d.image, d.site.digest(inImageFiles)}
 	}
 	return nil
 }
@@ -106,8 +111,12 @@ func (d *root) values(i input) any {
 func (d *root) digest(i input) fleet.Digest {
 	if d.digests[i].IsZero() {
 		switch i {
-		case inCluster, inNodes, inSecrets:
+		case inCluster, inNodes, inSecrets, inHostLines:
 			d.digests[i] = d.site.digest(i)
+		case inChecking, inHostsTurn, inImageFiles, inNetwork, inServer: // these have few values, which can be compared
+			d.digests[i] = d.site.commonDigest(d.values(i))
+		case inLayout:
+			d.digests[i] = d.layout()
 		case inTags:
 			d.digests[i] = digestOfTags(d.node.Tags)
 		default:
@@ -154,6 +163,7 @@ type root struct {
 	importedNode   *Node // nil until importedRoot needs it
 
 	checking bool
+	layouts  map[string]knownLayout // see Renderer
 
 	notes   []note // of the template that is being rendered
 	read    inputSet
@@ -277,7 +287,12 @@ func (d *root) Domain() string { return d.network().Domain }
 // network returns the network of the node's own address.
 func (d *root) network() fleet.Network {
 	d.reads(inCluster)
-	primary, _ := d.site.State.Primary(d.reads(inNetDevs).interfaces)
+	d.reads(inNetwork)
+	return d.ownNetwork()
+}
+
+func (d *root) ownNetwork() fleet.Network {
+	primary, _ := d.site.State.Primary(d.node.interfaces)
 	network, _ := d.site.State.NetworkOfInterface(primary)
 	return network
 }

@@ -36,8 +36,10 @@ type Site struct {
 	digests  [numInputs]fleet.Digest
 	accounts *mergedAccounts
 
+	hostLines      func() []string // hostNames of the first turn; the other turns have the same lines
 	hostsTurns     func() int
 	resourceDigest func(fleet.Resource) fleet.Digest
+	commonDigest   func(any) fleet.Digest
 	originOf       func(fleet.Resource) *origin
 	read           func(Read) ([]byte, bool) // nil except in TraceReads
 }
@@ -48,8 +50,9 @@ func (s *Site) init() {
 	s.accounts = nil
 	s.resolve, s.digests = s.State.Resolver(), [numInputs]fleet.Digest{}
 	s.resourceDigest = memoize(func(r fleet.Resource) fleet.Digest { return sha256.Sum256([]byte(r)) })
+	s.hostLines = sync.OnceValue(func() []string { return hostnames.Lines(s.State, s.State.ResolveAll(), 0) })
 	s.hostsTurns = sync.OnceValue(func() int { return hostnames.Turns(s.State) })
-	s.originOf = memoize(newOrigin)
+	s.originOf, s.commonDigest = memoize(newOrigin), memoize(digestOf)
 	s.allNodes = sync.OnceValue(func() []*Node {
 		all := make([]*Node, 0, s.State.CountNodes())
 		decode := memoize(fleet.Resource.Value) // nodes share the resources of their profiles
@@ -77,6 +80,8 @@ func (s *Site) digest(i input) fleet.Digest {
 	switch i {
 	case inNodes:
 		of = []any{s.digestOfNodes(), s.partial}
+	case inHostLines:
+		of = s.hostLines()
 	case inImageFiles:
 		of = slices.Collect(s.State.Images())
 	case inStored:

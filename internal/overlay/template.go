@@ -159,7 +159,7 @@ func (c *renderContext) check() (string, error) {
 
 // timeLimit returns the processor time that the template may take, given what it has read so far.
 func (c *renderContext) timeLimit() time.Duration {
-	if c.read&(1<<inNodes) == 0 {
+	if c.read&(1<<inNodes|1<<inHostLines) == 0 {
 		return maxTime
 	}
 	return c.site.scaled(maxTime)

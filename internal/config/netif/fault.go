@@ -30,6 +30,9 @@ type Fault struct {
 	service string // the one overlay that it is a fault for; "" for all that read the field
 }
 
+// AllFaults returns what is wrong for any overlay.
+func (c *Config) AllFaults() []Fault { return c.faults }
+
 // String returns "interfaces.data.tags.vlan_id: REASON".
 func (f Fault) String() string { return f.Field + ": " + f.Reason }
 
