@@ -4,7 +4,6 @@ package api
 
 import (
 	"fmt"
-	"reflect"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -39,7 +38,7 @@ func onlyChanges(state fleet.State, checked precheck.Result, stale bool) fleet.E
 	var puts, replaced []fleet.Object
 	for _, o := range edit.Puts {
 		if was, exists := state.Object(o.Ref()); exists && (o.Node != nil || o.Profile != nil) {
-			if is, _ := after.Object(o.Ref()); !stale && err == nil && len(puts) > 0 && reflect.DeepEqual(was, is) {
+			if is, _ := after.Object(o.Ref()); !stale && err == nil && len(puts) > 0 && was == is {
 				continue // the first object stays, because the log refuses an empty edit
 			}
 			replaced = append(replaced, o)

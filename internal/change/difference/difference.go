@@ -231,6 +231,13 @@ func (c *Comparer) Differences(refs []fleet.Ref) []Difference {
 		case !exists:
 			d.Action = "delete"
 		default:
+			if r.Kind == fleet.ObjectNode && existed {
+				old, next := *before.(fleet.Object).Node, *after.(fleet.Object).Node
+				if slices.Equal(old.Zeros, next.Zeros) { // otherwise equal parts can differ as text
+					unsetEqualParts(&old, &next)
+				}
+				before, after = fleet.Object{Node: &old}, fleet.Object{Node: &next}
+			}
 			d.Fields = c.fields(before, after, true)
 			if !existed {
 				d.Action = "add"
@@ -466,15 +473,7 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 		if !existed || !exists {
 			continue
 		}
-		if reflect.DeepEqual(old.Interfaces, next.Interfaces) { // much faster than to compare them as text
-			old.Interfaces, next.Interfaces = nil, nil
-		}
-		if reflect.DeepEqual(old.BMC, next.BMC) {
-			old.BMC, next.BMC = fleet.BMC{}, fleet.BMC{}
-		}
-		if old.Rack == next.Rack {
-			old.Rack, next.Rack = "", ""
-		}
+		unsetEqualParts(&old, &next)
 		// Nodes with the same profiles mostly have the same settings, which take long to compare as text.
 		kind := strings.Join(next.Profiles, ",")
 		known := last[kind]
@@ -503,6 +502,20 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 		out[i].Nodes = append(out[i].Nodes, name)
 	}
 	return out
+}
+
+// unsetEqualParts unsets the interfaces, BMC and rack of two nodes where they are equal. That is much faster than to
+// compare them as text.
+func unsetEqualParts(old, next *fleet.Node) {
+	if reflect.DeepEqual(old.Interfaces, next.Interfaces) {
+		old.Interfaces, next.Interfaces = nil, nil
+	}
+	if reflect.DeepEqual(&old.BMC, &next.BMC) {
+		old.BMC, next.BMC = fleet.BMC{}, fleet.BMC{}
+	}
+	if old.Rack == next.Rack {
+		old.Rack, next.Rack = "", ""
+	}
 }
 
 // Stored returns the settings among the differences found so far that are not applied.

@@ -151,16 +151,18 @@ func (m *merger) pair(edit fleet.Edit) (pairs []pair) {
 		deleted[ref] = true
 	}
 	for at, put := range edit.Puts {
-		settings := settingsOf(put)
 		present, exists := m.state.Object(put.Ref())
-		for _, i := range settings.Interfaces {
+		for _, i := range put.Settings().Interfaces {
 			m.macs[i.MAC.String()] = true
+			if put.Node == nil || exists || len(deleted) == 0 {
+				continue
+			}
 			former, known := m.state.NodeByMAC(i.MAC)
-			if old := (fleet.Object{Node: &former}); put.Node != nil && !exists && known && deleted[old.Ref()] {
+			if old := (fleet.Object{Node: &former}); known && deleted[old.Ref()] {
 				present, exists = old, true // the documents rename it
 			}
 		}
-		if exists && (put.Ref() != present.Ref() || !reflect.DeepEqual(settings, settingsOf(present))) {
+		if exists && (put.Ref() != present.Ref() || !reflect.DeepEqual(settingsOf(put), settingsOf(present))) {
 			values := sync.OnceValue(func() map[string]string { return maps.Collect(put.Values()) })
 			p := pair{put, present, at, values, map[string]fleet.ManagedField{}}
 			maps.Copy(p.managed, present.Managed())

@@ -121,7 +121,8 @@ func bootAddress(s fleet.State, n fleet.Node) netip.Addr {
 // FamilyWarnings names the nodes that boot over the other address family after a change of a network. runs reports
 // whether a node runs.
 func FamilyWarnings(c Change, runs func(node string) bool) (warnings []string) {
-	if !slices.ContainsFunc(c.Edit.Refs(), func(r fleet.Ref) bool { return r.Kind == fleet.ObjectNetwork }) {
+	isNetwork := func(r fleet.Ref) bool { return r.Kind == fleet.ObjectNetwork }
+	if !usesIPv6(c.Before) && !usesIPv6(c.After) || !slices.ContainsFunc(c.Edit.Refs(), isNetwork) {
 		return nil
 	}
 	moved, before := map[string][]string{}, c.Before.Resolver() // nodes by their new family
