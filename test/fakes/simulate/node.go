@@ -32,11 +32,14 @@ func (w *swarm) prune(p int32, named []netip.AddrPort) {
 
 // call connects p to q, unless it is connected or full.
 func (w *swarm) call(p, q int32) {
-	if p == q || w.nodes[p].degree >= maxLinks || w.linked(p, q) {
+	if p == q || w.nodes[p].isFull() || w.linked(p, q) {
 		return
 	}
 	w.post(event{at: w.now + callTrip*delay, kind: evConnect, a: p, b: q})
 }
+
+// isFull reports whether a node has as many connections as it may, with those to controllers.
+func (n *node) isFull() bool { return int(n.degree)+len(n.feeds) >= maxLinks }
 
 func (w *swarm) linked(p, q int32) bool {
 	for _, l := range w.links[p*maxLinks : (p+1)*maxLinks] {
@@ -50,7 +53,7 @@ func (w *swarm) linked(p, q int32) bool {
 // connect completes a connection unless one side is gone or needs nothing.
 func (w *swarm) connect(p, q int32) {
 	a, b := &w.nodes[p], &w.nodes[q]
-	if a.mode != fetching || b.mode != fetching && b.mode != complete || a.degree >= maxLinks || b.degree >= maxLinks || w.linked(p, q) {
+	if a.mode != fetching || b.mode != fetching && b.mode != complete || a.isFull() || b.isFull() || w.linked(p, q) {
 		return
 	}
 	h, back := w.freeSlot(p), w.freeSlot(q)
