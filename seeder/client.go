@@ -63,6 +63,9 @@ type Config struct {
 	// Files are served over HTTP on the same port, by their path, to machines that have no BitTorrent client yet. Allow, the upload limit and pauses
 	// apply to them.
 	Files map[string]*io.SectionReader
+	// OpenFile, if set, returns a file that is not among Files and its size, or nil if there is none. It is served
+	// like those, and closed once the peer has it or is gone. OpenFile must not block, but reading the file may.
+	OpenFile func(path string) (io.ReadCloser, int64)
 	// Logger may be nil.
 	Logger *slog.Logger
 }
@@ -75,7 +78,7 @@ type Client struct {
 	own           netip.Addr                  // of Config.Listen
 	otherFamily   func(netip.Addr) netip.Addr // may be nil
 	allow         func(netip.Addr) bool
-	files         map[string]*io.SectionReader
+	openFile      func(path string) (io.ReadCloser, int64)
 	client        *torrent.Client
 	library       *torrent.ClientConfig // of client; changed only in callbacks, under the library's lock
 	scheduler     *uploadScheduler
@@ -118,7 +121,7 @@ func (m *machine) open(c Config) (*Client, error) {
 		otherFamily: c.OtherFamily,
 		maxPeers:    c.MaxPeers,
 		allow:       c.Allow,
-		files:       c.Files,
+		openFile:    c.openFile,
 		scheduler:   newUploadScheduler(c.UploadLimit),
 		buffers:     newBlockBuffers(),
 		conns:       make(map[uint64]*peerConn),

@@ -41,18 +41,33 @@ func (c *Client) serveFile(conn net.Conn, in io.Reader) {
 		_ = conn.SetDeadline(time.Now())
 	}()
 	response := http.Response{ProtoMajor: 1, StatusCode: http.StatusOK}
-	switch file := c.files[r.URL.Path]; {
+	file, size := c.openFile(r.URL.Path)
+	if file != nil {
+		defer file.Close()
+	}
+	switch {
 	case file == nil:
 		response.StatusCode = http.StatusNotFound
 	case c.paused.Load():
 		response.StatusCode = http.StatusServiceUnavailable
 	default:
-		response.ContentLength = file.Size()
-		response.Body = io.NopCloser(limitedReader{ctx, io.NewSectionReader(file, 0, file.Size()), c.scheduler.limiter})
+		response.ContentLength = size
+		response.Body = io.NopCloser(limitedReader{ctx, file, c.scheduler.limiter})
 	}
 	if response.Write(conn) == nil {
 		_, _ = conn.Read(make([]byte, 1)) // until the peer closes: peerConn.Close discards what is not sent yet
 	}
+}
+
+// openFile returns one of Files, or else the result of OpenFile.
+func (c Config) openFile(path string) (io.ReadCloser, int64) {
+	if file := c.Files[path]; file != nil {
+		return io.NopCloser(io.NewSectionReader(file, 0, file.Size())), file.Size()
+	}
+	if c.OpenFile == nil {
+		return nil, 0
+	}
+	return c.OpenFile(path)
 }
 
 // A limitedReader reads no faster than a limit allows.
