@@ -247,6 +247,10 @@ type SwarmReport struct {
 	Processed int64 `json:"processed,omitempty"`
 	// MaxRequest is the bytes that its agent serves at once; 0 means 256 KiB.
 	MaxRequest int64 `json:"max_request,omitempty"`
+
+	// Kernel and Initramfs are those that it sends to nodes that kexec; zero if it cannot now.
+	Kernel    Digest `json:"kernel,omitzero"`
+	Initramfs Digest `json:"initramfs,omitzero"`
 }
 
 // MaxBannedPeers bounds SwarmReport.BannedPeers.
@@ -323,6 +327,10 @@ type NextBootRequest struct {
 	Method Method   `json:"method,omitempty"` // from the response to its last report
 
 	LegacySystemd bool `json:"legacy_systemd,omitempty"` // as in its HealthReport
+
+	// WantPeers asks for NextBoot.Peers. Shares offers the next kernel and initramfs to the nodes that ask next.
+	WantPeers bool `json:"want_peers,omitempty"`
+	Shares    bool `json:"shares,omitempty"`
 }
 
 // A NextBoot is what a node boots next.
@@ -335,6 +343,11 @@ type NextBoot struct {
 	Initramfs   Blob     `json:"initramfs,omitzero"`
 	CommandLine string   `json:"command_line,omitempty"`
 	Servers     []string `json:"servers,omitempty"` // URLs of controllers: a blob is at /blob/DIGEST
+
+	// Peers are the swarm ports of nodes that send the kernel and the initramfs as Servers do, the best one first.
+	Peers []netip.AddrPort `json:"peers,omitempty"`
+	// ShareFor is how long other nodes may still come for these files, so that the kexec has to wait.
+	ShareFor time.Duration `json:"share_for_ns,omitempty"`
 
 	// NeedsFirmware is why neither kexec nor a soft reboot may start it, or "".
 	NeedsFirmware string `json:"needs_firmware,omitempty"`

@@ -92,6 +92,8 @@ type Tracker struct {
 	grants    map[swarmPart]map[string]bool // the nodes to which this tracker has given the origin
 	agents    map[netip.AddrPort]agentSource
 	oldAgent  time.Time // when an agent that serves no long requests last ran; see MaxRequest
+
+	bootSources bootSources
 }
 
 // A swarmSnapshot is a cached list of a swarm's members.
@@ -119,12 +121,17 @@ type trackedNode struct {
 // New returns a Tracker that knows no node. Nodes get only peers of their own domain: see Allowlist.DomainOf.
 // controllers returns how many trackers the cluster has.
 func New(domain func(netip.Addr) string, controllers func() int) *Tracker {
-	return &Tracker{domain: domain, nodes: map[string]trackedNode{}, swarms: map[fleet.Digest]map[string]struct{}{},
+	return &Tracker{
+		domain:      domain,
 		controllers: controllers,
-		grants:      map[swarmPart]map[string]bool{},
+		nodes:       map[string]trackedNode{},
 		next:        map[string]trackedNode{},
+		swarms:      map[fleet.Digest]map[string]struct{}{},
 		snapshots:   map[fleet.Digest]*swarmSnapshot{},
-		agents:      map[netip.AddrPort]agentSource{}}
+		grants:      map[swarmPart]map[string]bool{},
+		agents:      map[netip.AddrPort]agentSource{},
+		bootSources: newBootSources(),
+	}
 }
 
 // Report records a node's report. The node is in rack and speaks BitTorrent at addr.
@@ -159,6 +166,7 @@ func (t *Tracker) update(node string, p trackedNode, next fleet.SwarmReport, now
 	}
 	t.record(t.nodes, node, p, now)
 	t.agents[p.addr] = agentSource{p.swarm.Agent, t.agents[p.addr].named}
+	t.recordBootFiles(node, p)
 	if p.swarm = next; !next.Blob.IsZero() {
 		t.record(t.next, node, p, now)
 	}
@@ -264,6 +272,7 @@ func (t *Tracker) leaveSwarm(node string, d fleet.Digest) {
 // sweep removes nodes that have not reported for long. The caller holds t.mu.
 func (t *Tracker) sweep(now time.Time) {
 	t.swept = now
+	t.bootSources.sweep(now)
 	clear(t.snapshots)
 	for name, p := range t.nodes {
 		if now.Sub(p.lastSeen) > forgetAfter {
