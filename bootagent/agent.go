@@ -69,6 +69,7 @@ type agent struct {
 	health     health
 	image      image
 	inventory  inventory
+	kexec      kexec
 	kubernetes kubernetesWorker
 	parts      machineParts
 	prefetch   prefetch
@@ -122,6 +123,7 @@ func Run(ctx context.Context, log *slog.Logger, h stage1.Handoff) error {
 		return err
 	}
 	a.flash.load()
+	a.kexec.adopt("/")
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
 		return err

@@ -41,6 +41,7 @@ type image struct {
 	newRoot      string
 	disks        *disks
 	allowPeer    func(netip.Addr) bool
+	openFile     func(path string) (io.ReadCloser, int64) // see seeder.Config
 	takePrefetch func() (*os.File, fleet.Blob)
 	ownsProcess  bool // is set for a peer that may limit the memory of its process
 
@@ -179,10 +180,11 @@ func (i *image) open() (seeder.File, error) {
 	}
 	if c, d := i.current(); c == nil {
 		c, err := seeder.Open(seeder.Config{
-			Listen: netip.AddrPortFrom(i.iface.Lease.Prefix.Addr(), i.manifest.SwarmPort),
-			Allow:  i.allowPeer,
-			Files:  map[string]*io.SectionReader{fleet.AgentProgramPath + i.program.digest.String(): i.program.file},
-			Logger: i.log,
+			Listen:   netip.AddrPortFrom(i.iface.Lease.Prefix.Addr(), i.manifest.SwarmPort),
+			Allow:    i.allowPeer,
+			Files:    map[string]*io.SectionReader{fleet.AgentProgramPath + i.program.digest.String(): i.program.file},
+			OpenFile: i.openFile,
+			Logger:   i.log,
 		})
 		if err != nil {
 			return nil, err

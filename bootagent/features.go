@@ -60,10 +60,11 @@ func (a *agent) listFeatures() []feature {
 		{apply: a.inventory.apply},
 		{apply: a.health.applyBaseline},
 
-		// The image sets all of Report.Swarm, and the next two rows add to it.
+		// The image sets all of Report.Swarm, and the next three rows add to it.
 		{addTo: a.image.addTo},
 		{addTo: a.admission.addTo, apply: a.admission.apply},
 		{addTo: a.seeding.addTo, apply: a.seeding.apply, run: a.seeding.run, when: whileResident},
+		{addTo: a.kexec.addTo, run: a.kexec.run, when: afterEnrollment},
 		{addTo: a.timeline.addTo},
 		{addTo: addKernelState},
 		{addTo: a.wakeUps.addTo, run: a.wakeUps.listen, when: afterEnrollment},
@@ -237,6 +238,7 @@ func (a *agent) connectImage() {
 		newRoot:      a.newRoot,
 		disks:        &a.disks,
 		allowPeer:    a.admission.allowPeer,
+		openFile:     a.kexec.open,
 		takePrefetch: a.prefetch.takeFile,
 	}
 	a.seeding = seeding{
@@ -246,6 +248,14 @@ func (a *agent) connectImage() {
 		swarm:       a.image.current,
 		isRebooting: a.reboots.requested.Load,
 		changed:     make(chan struct{}, 1),
+	}
+	a.kexec = kexec{
+		log:        a.log,
+		session:    &a.session,
+		seeding:    &a.seeding,
+		memory:     download.Memory,
+		load:       kexecLoad,
+		peerLimits: fetchLimits{header: peerHeaderTimeout, firstByte: peerWaitTimeout, rest: peerBodyTimeout},
 	}
 	a.prefetch = prefetch{
 		log:         a.log,

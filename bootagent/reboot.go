@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net/http"
 	"os"
 	"path"
 	"slices"
@@ -22,9 +20,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
-
-// bootFileTimeout bounds the download of a kernel or an initramfs from one controller.
-const bootFileTimeout = 2 * time.Minute
 
 // rebootCommand boots by the firmware, even if the site has loaded a kernel for kexec.
 const rebootCommand = "SYSTEMCTL_SKIP_AUTO_KEXEC=1 systemctl reboot"
@@ -96,8 +91,7 @@ func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 			a.log.Warn("a soft reboot does not suffice", "err", err)
 		}
 		if err == nil && next.Kexec {
-			files := &http.Client{Transport: &http.Transport{DialContext: a.session.dial, DisableKeepAlives: true}}
-			err = loadKernel(ctx, files, next)
+			err = a.kexec.loadKernel(ctx, request, next)
 		}
 		if err != nil {
 			a.log.Warn("cannot prepare the next boot, rebooting by the firmware", "err", err)
@@ -120,64 +114,6 @@ func (r *reboots) shutDown(ctx context.Context, command string) {
 	} else if retry.Sleep(ctx, host.ShutdownTimeout) == nil {
 		r.log.Warn(fmt.Sprintf("the shutdown has not ended after %s, rebooting at once", host.ShutdownTimeout))
 	}
-}
-
-// loadKernel loads the kernel that the node boots next, to start it without the firmware.
-func loadKernel(ctx context.Context, c *http.Client, next fleet.NextBoot) error {
-	kernel, err := fetchBootFile(ctx, c, next.Servers, next.Kernel)
-	if err != nil {
-		return fmt.Errorf("kernel: %w", err)
-	}
-	defer kernel.Close()
-	initramfs, err := fetchBootFile(ctx, c, next.Servers, next.Initramfs)
-	if err != nil {
-		return fmt.Errorf("initramfs: %w", err)
-	}
-	defer initramfs.Close()
-	if err := kexecLoad(kernel, initramfs, next.CommandLine); err != nil {
-		return fmt.Errorf("load kernel: %w", err)
-	}
-	return nil
-}
-
-// fetchBootFile downloads a blob over plain HTTP into a file in RAM, from the first server that sends what its digest says.
-func fetchBootFile(ctx context.Context, c *http.Client, servers []string, b fleet.Blob) (*os.File, error) {
-	failed := errors.New("no controller to fetch it from")
-	for _, server := range servers {
-		f, err := fetchBlob(ctx, c, server, b)
-		if err == nil {
-			return f, nil
-		}
-		failed = errors.Join(failed, err)
-	}
-	return nil, failed
-}
-
-func fetchBlob(ctx context.Context, c *http.Client, server string, b fleet.Blob) (*os.File, error) {
-	ctx, cancel := context.WithTimeout(ctx, bootFileTimeout)
-	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, server+"/blob/"+b.Digest.String(), nil)
-	if err != nil {
-		return nil, err
-	}
-	response, err := c.Do(r)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s", r.URL, response.Status)
-	}
-	fd, err := unix.MemfdCreate("boot", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, fmt.Errorf("memfd_create: %w", err)
-	}
-	f := os.NewFile(uintptr(fd), b.Digest.Short())
-	if err := b.Verify(io.TeeReader(response.Body, f)); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("%s: %w", r.URL, err)
-	}
-	return f, nil
 }
 
 // watch reports a reboot that a command on the node has begun, such as Slurm's RebootProgram, so that

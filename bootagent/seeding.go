@@ -99,7 +99,7 @@ func (s *seeding) end(reason string) {
 // minAgentUpload is the lowest upload limit, in bytes per second, with which the agent arrives long before a first stage gives up.
 const minAgentUpload = 4 << 20
 
-// canSendAgent reports whether machines that boot should fetch the agent from this node.
+// canSendAgent reports whether machines that boot should fetch the agent from this node, or the files of a kexec.
 func (s *seeding) canSendAgent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

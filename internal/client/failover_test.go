@@ -176,3 +176,20 @@ func testLostRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestASortedRequestGoesToTheFirstAddressThatAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t)
+		heads := []*head{l.head(echo), l.head(echo), l.head(echo)}
+		c := l.clientOf(heads...)
+		for i, want := range heads[:2] {
+			c.prefer("head3:7600")
+			err := c.Call(t.Context(), Request{Path: "/", Sorted: true}, new(any))
+			if err != nil || want.calls.Load() != 1 {
+				t.Errorf("got %v, and head%d was asked %d times; want once", err, i+1, want.calls.Load())
+			}
+			want.kill()
+			c.Close()
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"net/http/httptrace"
 	"net/textproto"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -55,6 +56,7 @@ type Request struct {
 	Idempotent bool   // sending it twice does no harm
 	ReadOnly   bool   // it changes nothing whatever its method, so its outcome is never unknown
 	AskAll     bool   // a refusal is not final: that controller's state may be old, or its clock wrong
+	Sorted     bool   // ask the controllers in the order of their addresses, so that all clients ask the same one
 	MaxAnswer  int64  // bytes that Call accepts; 0 is 256 MiB
 }
 
@@ -154,6 +156,9 @@ func uncertainError(ctx context.Context, err error) error {
 // sets working when a controller reports progress: that one is not slow, and the others would do the same work.
 func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*http.Response, []failure) {
 	addresses := c.Addresses()
+	if r.Sorted {
+		slices.Sort(addresses)
+	}
 	if r.To != "" {
 		addresses = []string{r.To}
 	}

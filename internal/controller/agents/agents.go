@@ -66,7 +66,7 @@ func (a *Service) next(_ context.Context, from *api.Request, r fleet.NextBootReq
 	}
 	n = state.WithArchOf(n, r.Image)
 	address := from.Remote().Addr()
-	iface, _ := interfaceAt(state, n, address)
+	iface, peerAddress := interfaceAt(state, n, address)
 	next, err := a.NextBoot(iface.MAC, address, n.Arch)
 	next.Kexec, next.SameKernel = r.Method.UsesKexec(n), rollout.SameKernel(state, n, r.Image)
 	next.LegacySoftReboot = r.LegacySystemd && n.AllowsLegacySoftReboot()
@@ -75,7 +75,18 @@ func (a *Service) next(_ context.Context, from *api.Request, r fleet.NextBootReq
 			next.NoSoftReboot, next.SameKernel = obstacle, "" // agents of earlier releases know only the second
 		}
 	}
-	return attestation.PassOn(state, n, from.Boot.Attestation, next, a.Now()), err
+	next = attestation.PassOn(state, n, from.Boot.Attestation, next, a.Now())
+	if err == nil && next.Kexec && r.WantPeers {
+		cluster, _ := state.Cluster()
+		next.Peers, next.ShareFor = a.Tracker.KexecPeers(tracker.KexecRequest{
+			Node:   n.Name,
+			Rack:   state.RackOf(n),
+			Addr:   netip.AddrPortFrom(peerAddress, cluster.SwarmPort()),
+			Files:  tracker.BootFiles{Kernel: next.Kernel.Digest, Initramfs: next.Initramfs.Digest},
+			Shares: r.Shares,
+		}, a.Now())
+	}
+	return next, err
 }
 
 // Report adds to a report what the certificate says of its sender, and passes it to the pipeline.
