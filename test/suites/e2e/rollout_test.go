@@ -84,7 +84,7 @@ func (s *scene) rolloutOutlivesTheLeader(t *testing.T) {
 	}
 	s.runPage(t, "how-to/rollouts.md#Finish a rollout")
 	s.runPage(t, "how-to/rollouts.md#Methods")
-	s.movesToARevision(t, vms)
+	s.movesToARevision(t, guests, vms)
 	s.returnsFromBadFiles(t, vms)
 	s.returnsFromBadImage(t, vms[0])
 	s.off(t, vms...)
@@ -97,12 +97,31 @@ func (s *scene) runPage(t *testing.T, name string) {
 	}
 }
 
-// movesToARevision rolls a kernel argument out.
-func (s *scene) movesToARevision(t *testing.T, vms []*lab.VM) {
+// movesToARevision rolls a kernel argument out by kexec, while no controller sends a kernel. The second machine has
+// kept the files of its last kexec, and the first one must fetch them from it.
+func (s *scene) movesToARevision(t *testing.T, guests []guest, vms []*lab.VM) {
+	s.mustRun(t, "node", "set", "n1", "--kexec")
+	for _, c := range s.cluster.Controllers {
+		hasKernel := func(b fleet.Boot) bool { return b.Swarm.Kernel == s.images[debian].Kernel.Digest }
+		if _, err := c.WaitAgent(t.Context(), "n2", hasKernel); err != nil {
+			t.Fatalf("%s does not know that n2 sends its kernel: %v", c.Host.ID, err)
+		}
+		for _, g := range guests {
+			if err := c.Host.Block(g.ip, fleet.DefaultPorts.Boot); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	starts := []int{firmwareStarts(t, vms[0]), firmwareStarts(t, vms[1])}
 	s.runPage(t, "how-to/rollouts.md#Roll out a new configuration")
-	for _, vm := range vms {
-		if shown(t, vm, " nosmt") == 0 {
-			t.Errorf("%s has not booted with the new kernel argument", vm.Name)
+	for i, vm := range vms {
+		if shown(t, vm, " nosmt") == 0 || firmwareStarts(t, vm) != starts[i] {
+			t.Errorf("%s has not booted by kexec with the new kernel argument:\n%s", vm.Name, vm.Console.Tail(30))
+		}
+	}
+	for _, c := range s.cluster.Controllers {
+		if err := c.Host.Heal(); err != nil {
+			t.Fatal(err)
 		}
 	}
 	if list := s.mustRun(t, "node", "list"); strings.Contains(list, "held") {
