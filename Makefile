@@ -67,8 +67,8 @@ bin/samara-linux-%: $(SOURCES) $(AGENTS)
 
 # Equal sources make equal initramfs: the first stage has no build id, and the agent's is the first stage's SHA-256, so that one digest stands for both.
 # Every node fetches them at each boot, so they are small:
-# without HTTP/2, go-cmp and go-spew, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and
-# without inlining, except where the time goes.
+# without HTTP/2, go-cmp, go-spew and envpprof, which anacrolix/torrent imports and no node uses (see
+# cmd/samara-agent/stubs), and without inlining, except where the time goes.
 AGENT_GCFLAGS := '-gcflags=all=-dwarf=false -l' -gcflags=runtime=-dwarf=false -gcflags=crypto/...=-dwarf=false
 cmd/samara/agent/%.packed: $(AGENT_SOURCES)
 	mkdir -p bin
