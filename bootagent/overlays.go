@@ -77,11 +77,14 @@ func (n *nodeFiles) fetch(ctx context.Context) (files fleet.NodeFiles, err error
 	err = n.controllers.Call(ctx, client.Request{
 		Method:     http.MethodPost,
 		Path:       fleet.AgentFilesPath,
-		Body:       fleet.FilesRequest{Image: image, Restores: true},
+		Body:       fleet.FilesRequest{Image: image, Restores: true, Gzip: true},
 		Idempotent: true,
 		AskAll:     true,
 		MaxAnswer:  fleet.MaxFilesResponse,
 	}, &files)
+	if err == nil {
+		err = reconcile.Decompress(files)
+	}
 	return files, err
 }
 

@@ -363,6 +363,8 @@ type FilesRequest struct {
 
 	// Restores means that the agent restores what lay below a file when that leaves. Other agents delete it.
 	Restores bool `json:"restores,omitempty"`
+	// Gzip means that the agent accepts compressed contents; see NodeFile.Gzip.
+	Gzip bool `json:"gzip,omitempty"`
 }
 
 // NodeFiles are what the overlays of one node put into its root, all from one revision.
@@ -399,6 +401,9 @@ type NodeFile struct {
 	Implicit bool `json:"implicit,omitempty"`
 	// Secret marks a file whose template has read a secret. It does not count for the ids of NodeFiles.
 	Secret bool `json:"secret,omitempty"`
+	// Gzip marks a Content that is compressed. Only an agent that has asked for that gets one. Digest is that of the
+	// uncompressed content.
+	Gzip bool `json:"gzip,omitempty"`
 }
 
 // A controller asks an agent for a report at once, or for a reboot, by a datagram to the node's swarm port: a time of 8 bytes, big-endian,

@@ -54,6 +54,16 @@ func (w *Worker) Render(ctx context.Context, s *Site, nodes []NodeImage, ids boo
 	return w.run(ctx, s, request{Nodes: nodes}, do)
 }
 
+// RenderNode is Render for the files of one node. It leaves out the contents with the known digests, which the caller
+// has already.
+func (w *Worker) RenderNode(
+	ctx context.Context, s *Site, n NodeImage, known []fleet.Digest,
+) (all fleet.NodeFiles, failures []*Failure, err error) {
+	keep := func(_ string, files fleet.NodeFiles) { all = files }
+	failures, err = w.run(ctx, s, request{Nodes: []NodeImage{n}, Known: known}, keep)
+	return all, failures, err
+}
+
 // run has the process answer a request. do is nil for a check. Other callers go first while it reads what the process
 // lacks: an image is verified before it is read, which can take minutes.
 func (w *Worker) run(ctx context.Context, s *Site, r request, do func(string, fleet.NodeFiles)) ([]*Failure, error) {

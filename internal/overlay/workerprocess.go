@@ -11,6 +11,7 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,8 @@ type request struct {
 	Nodes []NodeImage
 	Wants wanted
 	Only  []string // see Renderer.Check
+
+	Known []fleet.Digest // contents to leave out of the files
 
 	Rejected map[string]string // see Renderer
 
@@ -201,6 +204,12 @@ func (w *workerProcess) answer(r request, n NodeImage) (answer response) {
 		answer.Failures = []*Failure{failureOf(n.Node, err)}
 	}
 	switch r.Wants {
+	case wantsFiles:
+		for i, f := range answer.Files.Files {
+			if slices.Contains(r.Known, f.Digest) {
+				answer.Files.Files[i].Content = nil
+			}
+		}
 	case wantsIDs:
 		answer.Files = fleet.NodeFiles{SystemID: answer.Files.SystemID, RuntimeID: answer.Files.RuntimeID}
 	case wantsDigests:

@@ -41,6 +41,7 @@ type Cache struct {
 	site  *overlay.Site // of the newest state that was rendered
 	since fleet.Revision
 	held  map[heldSite]*overlay.Site // site, with the configurations at which nodes are held
+	gzip  *gzipCache                 // starts empty with each site
 	nodes map[string]Wanted          // of the nodes that report to this controller
 	idle  idlePeriod
 }
@@ -93,6 +94,7 @@ func (o *Cache) Current() (*overlay.Site, error) {
 	s, err := o.SiteOf(state)
 	if err == nil {
 		o.site, o.since, o.held = s, state.LastChange(), map[heldSite]*overlay.Site{}
+		o.gzip = &gzipCache{}
 	}
 	return s, err
 }
@@ -142,19 +144,21 @@ func (o *Cache) Content(d fleet.Digest) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(r, 0, min(r.Size(), fleet.MaxOverlayContent)))
 }
 
-// files renders the files of a node, with their contents.
+// files renders the files of a node, with their contents. It takes a content from compressed if that has it.
 func (o *Cache) files(
-	ctx context.Context, s *overlay.Site, node string, image fleet.ImageRef,
-) (all fleet.NodeFiles, err error) {
-	failures, err := o.Worker.Render(ctx, s, []overlay.NodeImage{{Node: node, Image: image}}, false,
-		func(_ string, files fleet.NodeFiles) { all = files })
+	ctx context.Context, s *overlay.Site, node string, image fleet.ImageRef, compressed map[fleet.Digest][]byte,
+) (fleet.NodeFiles, error) {
+	known := slices.Collect(maps.Keys(compressed))
+	all, failures, err := o.Worker.RenderNode(ctx, s, overlay.NodeImage{Node: node, Image: image}, known)
 	if err == nil && len(failures) > 0 && failures[0].Unavailable {
 		err = fmt.Errorf("files are %w: %w", fleet.ErrUnavailable, failures[0])
 	} else if err == nil && len(failures) > 0 {
 		err = fmt.Errorf("%w files: %w; all such errors: samara overlay check", fleet.ErrInvalid, failures[0])
 	}
 	for i, f := range all.Files {
-		if err == nil && len(f.Content) == 0 && !f.Digest.IsZero() {
+		if content, ok := compressed[f.Digest]; ok {
+			all.Files[i].Content, all.Files[i].Gzip = content, true
+		} else if err == nil && len(f.Content) == 0 && !f.Digest.IsZero() {
 			all.Files[i].Content, err = o.Content(f.Digest)
 		}
 	}
@@ -169,7 +173,7 @@ func (o *Cache) OfNextBoot(ctx context.Context, node string, ran fleet.LastImage
 	}
 	n, _ := s.State.Resolve(node) // files reports a node that does not exist
 	img, v, _ := s.State.VersionFor(n.Image, s.State.WithArchOf(n, ran.Of(node)).Arch)
-	all, err := o.files(ctx, s, node, fleet.ImageRef{Name: img.Name, Version: v.Number})
+	all, err := o.files(ctx, s, node, fleet.ImageRef{Name: img.Name, Version: v.Number}, nil)
 	all.Shadowed, all.SystemOnChange = nil, nil // they are for the agent
 	return all, err
 }
@@ -196,7 +200,7 @@ func (o *Cache) Applied(ctx context.Context, state fleet.State, node string, boo
 		if err != nil {
 			return fleet.NodeFiles{}, err
 		}
-		all, err := o.files(ctx, s, node, boot.Image)
+		all, err := o.files(ctx, s, node, boot.Image, nil)
 		if err != nil {
 			return fleet.NodeFiles{}, err
 		}

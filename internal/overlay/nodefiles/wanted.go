@@ -70,9 +70,13 @@ func (o *Cache) ForAgent(
 	}
 	o.mu.Lock()
 	state := o.State()
-	s := o.siteFor(state, node)
+	s, cache := o.siteFor(state, node), o.gzip
 	o.mu.Unlock()
-	all, err := o.files(ctx, s, node, r.Image)
+	var compressed map[fleet.Digest][]byte
+	if r.Gzip {
+		compressed = cache.snapshot()
+	}
+	all, err := o.files(ctx, s, node, r.Image, compressed)
 	if f := (*overlay.Failure)(nil); errors.As(err, &f) && f.Secret { // viewers see what a node reports
 		err = fmt.Errorf("%w files: %w", fleet.ErrInvalid, new(f.Public()))
 	}
@@ -91,6 +95,9 @@ func (o *Cache) ForAgent(
 		asked:   time.Now(),
 	}
 	o.mu.Unlock()
+	if r.Gzip {
+		cache.count(all.Files)
+	}
 	all.Interfaces = netif.DeclaredOf(s.State, node)
 	if r.Restores {
 		return withShadowed(all, o.Content)
@@ -103,7 +110,7 @@ func (o *Cache) ForAgent(
 func withShadowed(all fleet.NodeFiles, content func(fleet.Digest) ([]byte, error)) (_ fleet.NodeFiles, err error) {
 	left := fleet.MaxNodeFiles
 	for _, f := range all.Files {
-		left -= len(f.Content)
+		left -= plainSize(f)
 	}
 	shadowed := all.Shadowed
 	all.Shadowed = nil
