@@ -1,6 +1,8 @@
-// Command bench-storm switches thousands of simulated nodes on at once. They get their address, loader, script, Debian's kernel and initramfs, and
-// their certificate from three controllers behind limited links: once with admission control, and once without.
-// Over IPv6 the same nodes then boot over IPv4, for comparison.
+// Command bench-storm switches thousands of simulated nodes on at once. They get their address, loader, script,
+// Debian's kernel and initramfs, their certificate and the files of their overlays from three controllers behind
+// limited links: once with admission control, and once without. Over IPv6 the same nodes then boot over IPv4, for
+// comparison. After each storm, bare HTTPS servers send the same number of bytes over the same links, as a baseline for
+// the controllers' CPU time.
 //
 // It needs root, and what test/prepare installs.
 //
@@ -30,16 +32,23 @@ const limit = 30 * time.Minute
 
 // A result is what is written as JSON. Times are from power-on to the certificate.
 type result struct {
-	Network    string  `json:"network"` // ipv4 or ipv6
-	Clients    int     `json:"clients"`
-	Lost       int     `json:"lost"`    // that gave up
-	Queued     int     `json:"queued"`  // that were told to wait
-	Retries    int     `json:"retries"` // of firmware and enrollments, after a failure
-	P50        float64 `json:"p50_s"`
-	P99        float64 `json:"p99_s"`
-	Last       float64 `json:"last_s"`
-	Answers    float64 `json:"answers_per_s"`
-	MBPerNode  float64 `json:"controller_mb_per_node"` // all that nodes received, with headers
+	Network   string  `json:"network"` // ipv4 or ipv6
+	Clients   int     `json:"clients"`
+	Lost      int     `json:"lost"`    // that gave up
+	Queued    int     `json:"queued"`  // that were told to wait
+	Retries   int     `json:"retries"` // of firmware and enrollments, after a failure
+	P50       float64 `json:"p50_s"`
+	P99       float64 `json:"p99_s"`
+	Last      float64 `json:"last_s"`
+	Answers   float64 `json:"answers_per_s"`
+	MBPerNode float64 `json:"controller_mb_per_node"` // all that nodes received, with headers
+
+	// CPU time for each node, in user and kernel mode, until the last node has its files. That of the controllers
+	// includes their processes for templates, and all that they do in the background.
+	CPU      float64 `json:"cpu_ms_per_boot"`
+	BareCPU  float64 `json:"bare_cpu_ms_per_boot"`
+	CPURatio float64 `json:"cpu_ratio"`
+
 	FreeForAll *result `json:"free_for_all,omitempty"` // without admission control
 
 	// Only over IPv6. Machines need UEFI for that, so they have it in the comparison too.
@@ -50,6 +59,8 @@ type result struct {
 type options struct {
 	samara, out string
 	clients     int
+	off         int
+	onlyQueue   bool
 	mbit        int64
 	family      lab.Family
 	uefi        bool
@@ -60,13 +71,21 @@ func main() {
 	flag.StringVar(&o.samara, "samara", "bin/samara", "`file` to measure")
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-storm.json")
 	flag.IntVar(&o.clients, "clients", 2000, "`number` of nodes")
+	flag.IntVar(&o.off, "off", 0, "`number` of further nodes, which are configured and stay off")
+	flag.BoolVar(&o.onlyQueue, "only-queue", false, "leave out the storm without admission control")
+	bare := flag.Int("bare", 0, "only run a bare server that answers with so many `bytes`; the benchmark uses this")
 	flag.Int64Var(&o.mbit, "link", 1000, "rate of each controller's link, in `Mbit/s`; 0 is no limit")
 	flag.Func("network", "address `family`: ipv4 (the default) or ipv6", func(name string) (err error) {
 		o.family, err = lab.ParseFamily(name)
 		return err
 	})
 	flag.Parse()
-	harness.Main("bench-storm", func(ctx context.Context) error { return run(ctx, o) })
+	harness.Main("bench-storm", func(ctx context.Context) error {
+		if *bare > 0 {
+			return serveBare(ctx, *bare)
+		}
+		return run(ctx, o)
+	})
 }
 
 func run(ctx context.Context, o options) error {
@@ -84,8 +103,10 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	if r.FreeForAll, err = storm(ctx, o, root.Dir, "--max-booting", "0"); err != nil {
-		return err
+	if !o.onlyQueue {
+		if r.FreeForAll, err = storm(ctx, o, root.Dir, "--max-booting", "0"); err != nil {
+			return err
+		}
 	}
 	if o.family == lab.IPv6 {
 		o.family, o.uefi = lab.IPv4, true
@@ -128,17 +149,50 @@ func storm(ctx context.Context, o options, rootfs string, flags ...string) (r *r
 	if _, err := cluster.Controllers[0].Run(ctx, "image", "import", rootfs, "debian"); err != nil {
 		return nil, err
 	}
-	nodes, err := crowd.Open(ctx, cluster, crowd.Config{Nodes: o.clients, Image: "debian", Files: true, UEFI: o.uefi})
+	nodes, err := crowd.Open(ctx, cluster, crowd.Config{
+		Nodes:    o.clients + o.off,
+		Off:      func(node int) bool { return node >= o.clients },
+		Image:    "debian",
+		Files:    true,
+		Overlays: true,
+		UEFI:     o.uefi,
+	})
 	for _, c := range cluster.Controllers {
 		err = errors.Join(err, c.Host.Link.Limit(o.mbit*1e6/8))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return measure(ctx, nodes, o.family)
+	if r, err = measure(ctx, cluster, nodes, o); err != nil {
+		return nil, err
+	}
+	for _, c := range cluster.Controllers {
+		c.Kill()
+	}
+	bare, err := measureBare(ctx, cluster, dir, o.clients, int(r.MBPerNode*1e6))
+	r.BareCPU = bare.Seconds() * 1e3 / float64(o.clients)
+	r.CPURatio = r.CPU / r.BareCPU
+	return r, err
 }
 
-func measure(ctx context.Context, nodes *crowd.Crowd, family lab.Family) (*result, error) {
+// processorTime returns the CPU time that all controllers have used.
+func processorTime(cluster *lab.Cluster) (sum time.Duration, err error) {
+	for _, c := range cluster.Controllers {
+		used, err := harness.ProcessorTime(c)
+		if err != nil {
+			return 0, err
+		}
+		sum += used
+	}
+	return sum, nil
+}
+
+func measure(ctx context.Context, cluster *lab.Cluster, nodes *crowd.Crowd, o options) (*result, error) {
+	before, err := processorTime(cluster)
+	if err != nil {
+		return nil, err
+	}
+	log.Print("switching the nodes on")
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, switchOff := context.WithCancel(ctx)
@@ -148,10 +202,16 @@ func measure(ctx context.Context, nodes *crowd.Crowd, family lab.Family) (*resul
 	if err := nodes.WaitUp(ctx); err != nil {
 		return nil, err
 	}
-	r := &result{Network: family.String(), Clients: len(nodes.Nodes), Last: time.Since(began).Seconds()}
+	elapsed := time.Since(began)
+	after, err := processorTime(cluster)
+	if err != nil {
+		return nil, err
+	}
+	r := &result{Network: o.family.String(), Clients: o.clients}
+	r.CPU = (after - before).Seconds() * 1e3 / float64(o.clients)
 	var seconds []float64
 	var reason error
-	for _, n := range nodes.Nodes {
+	for _, n := range nodes.Nodes[:o.clients] {
 		s := n.Status()
 		r.Retries, reason = r.Retries+s.Retries, cmp.Or(s.Err, reason)
 		if s.Queued {
@@ -159,7 +219,7 @@ func measure(ctx context.Context, nodes *crowd.Crowd, family lab.Family) (*resul
 		}
 		if s.Lost {
 			r.Lost++
-			s.Took = time.Since(began)
+			s.Took = elapsed
 		}
 		seconds = append(seconds, s.Took.Seconds())
 	}
@@ -167,8 +227,9 @@ func measure(ctx context.Context, nodes *crowd.Crowd, family lab.Family) (*resul
 		log.Printf("%d retries, such as after: %v", r.Retries, reason)
 	}
 	slices.Sort(seconds)
-	r.P50, r.P99 = seconds[len(seconds)/2], seconds[len(seconds)*99/100]
+	r.P50, r.P99, r.Last = seconds[len(seconds)/2], seconds[len(seconds)*99/100], seconds[len(seconds)-1]
 	traffic, err := nodes.Traffic()
-	r.Answers, r.MBPerNode = float64(nodes.Answers.Load())/r.Last, float64(traffic.In)/1e6/float64(r.Clients)
+	r.Answers = float64(nodes.Answers.Load()) / elapsed.Seconds()
+	r.MBPerNode = float64(traffic.In) / 1e6 / float64(r.Clients)
 	return r, err
 }

@@ -57,6 +57,9 @@ type Config struct {
 	Files bool   // fetch kernel and initramfs whole, not just their last bytes
 	UEFI  bool   // boot by UEFI, whose iPXE is larger than that of a BIOS; over IPv6 all nodes do
 
+	// Overlays makes each boot fetch the node's files after its first report. The node is up only when it has them.
+	Overlays bool
+
 	// Health returns why the node with an index fails its health check with an image, or "". nil: none does.
 	Health func(node int, image fleet.ImageRef) string
 

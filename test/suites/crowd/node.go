@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -50,7 +51,7 @@ type Status struct {
 	Image   fleet.ImageRef // of the last one
 	Took    time.Duration  // from its power-on to its certificate
 	Queued  bool           // a controller has made it wait
-	Retries int            // of its firmware or its enrollment
+	Retries int            // of its firmware, its enrollment or the request for its files
 	Err     error          // the reason for the last one
 	Up      bool           // a boot has got as far as it will
 	Lost    bool           // it has given up
@@ -143,7 +144,7 @@ func (n *Node) run(ctx context.Context) {
 		image := fleet.ImageRef{Name: e.Manifest.Image, Version: e.Manifest.Version}
 		n.update(func(s *Status) {
 			s.Boots, s.BootID, s.Image, s.Took = s.Boots+1, e.Manifest.BootID, image, time.Since(on)
-			s.Up = s.Up || n.crowd.config.Pace == 0
+			s.Up = s.Up || n.crowd.config.Pace == 0 && !n.crowd.config.Overlays
 		})
 		if asked {
 			n.crowd.countRebooting(-1)
@@ -230,6 +231,11 @@ func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRe
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		err := c.Call(call, client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Body: r, Idempotent: true, AskAll: true}, &response)
 		cancel()
+		if err == nil && reported == 0 && n.crowd.config.Overlays {
+			if !n.attempt(ctx, func() error { return n.fetchFiles(ctx, c, image) }) {
+				n.update(func(s *Status) { s.Lost = true })
+			}
+		}
 		wait := backoff.Delay(failures)
 		var reboots chan struct{}
 		if failures++; err == nil {
@@ -271,6 +277,24 @@ func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRe
 			return false
 		}
 	}
+}
+
+// fetchFiles asks for the files of the node's overlays as an agent does, and drops them.
+func (n *Node) fetchFiles(ctx context.Context, c *client.Client, image fleet.ImageRef) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	var files fleet.NodeFiles
+	if err := c.Call(ctx, client.Request{
+		Method:     http.MethodPost,
+		Path:       fleet.AgentFilesPath,
+		Body:       fleet.FilesRequest{Image: image, Restores: true, Gzip: true},
+		Idempotent: true,
+		AskAll:     true,
+	}, &files); err != nil {
+		return err
+	}
+	n.crowd.Answers.Add(1)
+	return reconcile.Decompress(files)
 }
 
 // startServices runs Config.Services until stop is called.
