@@ -43,9 +43,10 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 	now := time.Now()
 	r := &renewal{dir: d, self: me, state: func() fleet.State { return state }, authority: (&keyring{dir: d}).authority,
 		logger: slog.New(slog.DiscardHandler), now: func() time.Time { return now }}
+	served := d.cachedCertificate()
 	until := func() time.Time {
 		t.Helper()
-		c, err := d.certificate()
+		c, err := served()
 		if err != nil {
 			t.Fatal(err)
 		}

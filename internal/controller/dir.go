@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -122,6 +123,25 @@ func (d dir) certificate() (*tls.Certificate, error) {
 		return nil, fmt.Errorf("load this controller's certificate: %w", err)
 	}
 	return &pair, nil
+}
+
+// cachedCertificate returns a function like certificate for the handshakes of a server. It parses the files only when
+// they have changed.
+func (d dir) cachedCertificate() func() (*tls.Certificate, error) {
+	var parsed memo.Last[[2]string, *tls.Certificate]
+	return func() (*tls.Certificate, error) {
+		chain, _ := d.read("keys", "controller.crt")
+		key, _ := d.read("keys", "controller.key")
+		if pair := parsed.Get([2]string{string(chain), string(key)}, func() *tls.Certificate {
+			if pair, err := tls.X509KeyPair(chain, key); err == nil {
+				return &pair
+			}
+			return nil
+		}); pair != nil {
+			return pair, nil
+		}
+		return d.certificate() // which says what is wrong
+	}
 }
 
 // write writes a file atomically: after a crash it is complete or absent.

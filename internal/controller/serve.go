@@ -144,7 +144,7 @@ func openCore(d dir, me self, c Config) (*core, error) {
 		}
 		return d.acceptedCAs(cluster)
 	}
-	server := identity.ServerConfig(k.cas, d.certificate, []string{protoHTTP, raftstore.ALPN})
+	server := identity.ServerConfig(k.cas, d.cachedCertificate(), []string{protoHTTP, raftstore.ALPN})
 	k.mux = newPortMux(l, server, func(client netip.AddrPort) bool {
 		return client.Port() < fleet.FirstUserPort || isController(replica.Load(), client.Addr())
 	}, func(a netip.Addr) bool {
