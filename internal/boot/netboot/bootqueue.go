@@ -16,6 +16,9 @@ const (
 	slotTimeout   = 15 * time.Second // without progress of a transfer; more than progressInterval
 	ticketTimeout = time.Minute      // after which a machine that does not ask again loses its place
 	maxQueueSleep = 15               // seconds
+
+	slotTimeSamples = 32                 // machines over which that time is averaged
+	maxWaitingCalls = maxConnections / 4 // places whose requests may wait for a slot, however fast the queue moves
 )
 
 // A bootQueue is admission control for a boot storm. If thousands of machines share a link, transfers stall and start over, and none has its
@@ -28,13 +31,18 @@ type bootQueue struct {
 	limit int // of slots; 0 is none
 
 	mu       sync.Mutex
-	slots    map[fleet.MAC]time.Time // of admitted machines: their last progress
+	slots    map[fleet.MAC]slot // of admitted machines
+	slotTime time.Duration      // moving average of how long machines have kept a slot in this storm
+	moved    time.Time          // when a slot was last released, or the storm began
 	tickets  map[fleet.MAC]*ticket
 	waiting  []*ticket      // in the order of admission
 	ranks    map[string]int // of the next machine of each rack
 	arrivals int
 	expired  time.Time // when expire last looked
 }
+
+// A slot has the times at which a machine was admitted, and at which it last made progress.
+type slot struct{ admitted, progress time.Time }
 
 // A ticket is the place of a machine in a bootQueue.
 type ticket struct {
@@ -52,7 +60,7 @@ const agentRank = -1
 func (t *ticket) compare(u *ticket) int { return cmp.Or(t.rank-u.rank, t.arrival-u.arrival) }
 
 func newBootQueue(limit int) *bootQueue {
-	return &bootQueue{limit: limit, slots: map[fleet.MAC]time.Time{}, tickets: map[fleet.MAC]*ticket{}, ranks: map[string]int{}}
+	return &bootQueue{limit: limit, slots: map[fleet.MAC]slot{}, tickets: map[fleet.MAC]*ticket{}, ranks: map[string]int{}}
 }
 
 // admit returns 0 if a machine may fetch its boot files, or else its place in the queue, from 1, and the seconds until it should ask again.
@@ -84,8 +92,11 @@ func (q *bootQueue) ask(ctx context.Context, mac fleet.MAC, forAgent bool, rank 
 	defer q.mu.Unlock()
 	q.expire()
 	if _, has := q.slots[mac]; has || len(q.waiting) == 0 && len(q.slots) < q.limit {
-		q.slots[mac] = time.Now()
+		q.occupy(mac)
 		return 0, 0
+	}
+	if len(q.waiting) == 0 { // a storm begins, perhaps with other files and machines than the last one
+		q.slotTime, q.moved = 0, time.Now()
 	}
 	t := q.enqueue(mac, forAgent, rank)
 	t.requests++
@@ -103,8 +114,28 @@ func (q *bootQueue) ask(ctx context.Context, mac fleet.MAC, forAgent bool, rank 
 	return q.place(t), q.sleep(q.place(t))
 }
 
-// sleep returns how many seconds a machine at a place waits before it asks again. Those near the front ask all the time.
-func (q *bootQueue) sleep(place int) int { return min(place/(2*q.limit), maxQueueSleep) }
+// sleep returns how many seconds a machine at a place waits before it asks again. That is a third of the time until its
+// turn can come, because iPXE sleeps up to twice as long and GRUB three times. All slots may become free at once, since
+// transfers that began together also end together.
+//
+// The time follows from slotTime and not from the admissions per second, which would fall whenever machines oversleep.
+// Until the first machines of a storm are done, slotTime is at least as long as they have taken so far.
+func (q *bootQueue) sleep(place int) int {
+	if place <= q.limit {
+		return 0
+	}
+	turn := max(q.slotTime, time.Since(q.moved)).Seconds() * float64(place-q.limit) / float64(q.limit)
+	seconds := int(min(turn/3, maxQueueSleep))
+	if place > maxWaitingCalls {
+		return max(seconds, 1)
+	}
+	return seconds
+}
+
+// occupy gives a machine a slot, or records the progress of one that has a slot.
+func (q *bootQueue) occupy(mac fleet.MAC) {
+	q.slots[mac] = slot{admitted: cmp.Or(q.slots[mac].admitted, time.Now()), progress: time.Now()}
+}
 
 // enqueue returns the ticket of a machine, a new one if it has none. A ticket moves if its machine waited for the boot
 // files and asks for the agent, or the other way round.
@@ -147,7 +178,8 @@ func (q *bootQueue) grant() {
 			return
 		}
 		t := q.waiting[at]
-		q.waiting, q.slots[t.mac] = slices.Delete(q.waiting, at, at+1), time.Now()
+		q.waiting = slices.Delete(q.waiting, at, at+1)
+		q.occupy(t.mac)
 		delete(q.tickets, t.mac)
 		close(t.admitted)
 	}
@@ -159,7 +191,7 @@ func (q *bootQueue) expire() {
 		return
 	}
 	q.expired = time.Now()
-	maps.DeleteFunc(q.slots, func(_ fleet.MAC, progress time.Time) bool { return time.Since(progress) > slotTimeout })
+	maps.DeleteFunc(q.slots, func(_ fleet.MAC, s slot) bool { return time.Since(s.progress) > slotTimeout })
 	q.waiting = slices.DeleteFunc(q.waiting, func(t *ticket) bool {
 		gone := time.Since(t.asked) > ticketTimeout
 		if gone {
@@ -174,7 +206,7 @@ func (q *bootQueue) extend(mac fleet.MAC) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if _, has := q.slots[mac]; has {
-		q.slots[mac] = time.Now()
+		q.occupy(mac)
 	}
 }
 
@@ -182,6 +214,10 @@ func (q *bootQueue) extend(mac fleet.MAC) {
 func (q *bootQueue) release(mac fleet.MAC) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if s, has := q.slots[mac]; has {
+		q.slotTime += (time.Since(s.admitted) - q.slotTime) / slotTimeSamples
+		q.moved = time.Now()
+	}
 	delete(q.slots, mac)
 	q.grant()
 }

@@ -2,6 +2,8 @@ package netboot
 
 import (
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,6 +91,82 @@ func TestMachinesThatNeedTheAgentComeFirstAndHaveOnePlace(t *testing.T) {
 			if got != c.want {
 				t.Fatalf("request %d, %+v: got place %d", i, c, got)
 			}
+		}
+	})
+}
+
+// runStorm lets machines ask at once, and again after sleeping as iPXE does at the longest. Each keeps its slot for a
+// time. It returns how long that took beyond what the slots need, and the requests for each machine.
+func runStorm(t *testing.T, q *bootQueue, machines int, keep time.Duration) (lost time.Duration, requests float64) {
+	var booting sync.WaitGroup
+	var asked atomic.Int64
+	began := time.Now()
+	for i := range machines {
+		booting.Go(func() {
+			mac := fleet.MAC{byte(i >> 8), byte(i)}
+			time.Sleep(time.Duration(i) * time.Microsecond) // so that the order is the same in each run
+			for place, sleep := 1, 0; place > 0; asked.Add(1) {
+				time.Sleep(2 * time.Duration(sleep) * time.Second)
+				place, sleep = q.admit(t.Context(), mac, "", noSeeds)
+			}
+			time.Sleep(keep)
+			q.release(mac)
+		})
+	}
+	booting.Wait()
+	return time.Since(began) - keep*time.Duration(machines/q.limit), float64(asked.Load()) / float64(machines)
+}
+
+func TestTheQueueKeepsItsSlotsBusyWithFewRequestsAtAnyRate(t *testing.T) {
+	for keep, maxRequests := range map[time.Duration]float64{
+		100 * time.Millisecond: 1,
+		time.Second:            4,
+		12 * time.Second:       10,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			lost, requests := runStorm(t, newBootQueue(32), 320, keep)
+			if lost > time.Second || requests > maxRequests {
+				t.Errorf("with %s in a slot, %s were lost, and each machine asked %.1f times", keep, lost, requests)
+			}
+		})
+	}
+}
+
+func TestSleepFollowsTheTimeInASlot(t *testing.T) {
+	for _, c := range []struct {
+		keep        time.Duration
+		place, want int
+	}{
+		{12 * time.Second, 128, 0},
+		{12 * time.Second, 200, 2},
+		{12 * time.Second, 3000, maxQueueSleep},
+		{time.Second, 3000, 7},
+		{100 * time.Millisecond, maxWaitingCalls, 0},
+		{100 * time.Millisecond, 3000, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			q := newBootQueue(128)
+			for i := range byte(128) {
+				q.admit(t.Context(), fleet.MAC{i}, "", noSeeds)
+			}
+			time.Sleep(c.keep)
+			for i := range byte(128) {
+				q.extend(fleet.MAC{i})
+				q.release(fleet.MAC{i})
+			}
+			if got := q.sleep(c.place); got != c.want {
+				t.Errorf("%+v: got a sleep of %d s", c, got)
+			}
+		})
+	}
+}
+
+func TestAStormDoesNotInheritThePaceOfASlowOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newBootQueue(32)
+		runStorm(t, q, 64, 14*time.Second)
+		if lost, _ := runStorm(t, q, 128, time.Second); lost > time.Second {
+			t.Errorf("%s were lost", lost)
 		}
 	})
 }
