@@ -131,9 +131,16 @@ func pciCard(busID string) string {
 }
 
 // of returns the variant of a blob.
-func (v variant) of(blob []byte) *memoryReader {
+func (v variant) of(file *memoryFile) *memoryReader {
+	r := newMemoryReader(v.partsOf(file.data)...)
+	r.file = file
+	return r
+}
+
+// partsOf returns the slices of a blob that the variant consists of.
+func (v variant) partsOf(blob []byte) [][]byte {
 	if !v.partial {
-		return newMemoryReader(blob)
+		return [][]byte{blob}
 	}
 	parts := initramfs.Select(blob, v.card, v.agent)
 	if v.disks {
@@ -142,7 +149,7 @@ func (v variant) of(blob []byte) *memoryReader {
 	if v.links {
 		parts = append(parts, initramfs.SelectLinks(blob)...)
 	}
-	return newMemoryReader(parts...)
+	return parts
 }
 
 // A transfer is a boot file on its way to a client, by HTTP or TFTP.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"runtime"
 	"sync"
 	"time"
 
@@ -37,12 +38,12 @@ type bootFileCache struct {
 	loading sync.WaitGroup
 }
 
-// A cachedFile is being loaded until ready is closed. Then data is read-only, and nil if the file could not be read.
+// A cachedFile is being loaded until ready is closed. Then data is nil if the file could not be read.
 type cachedFile struct {
 	size  int64
 	used  time.Time // last request, guarded by the cache's lock
 	ready chan struct{}
-	data  []byte
+	data  *memoryFile
 
 	digests sync.Map // of its variants: a func() fleet.Digest by variant
 }
@@ -51,9 +52,8 @@ func newBootFileCache(open func(fleet.Digest) (Blob, error)) *bootFileCache {
 	return &bootFileCache{open: open, available: availableMemory, now: time.Now, files: map[fleet.Digest]*cachedFile{}}
 }
 
-// read returns the bytes of a file, which must not be changed. It returns nil if the file does not fit, cannot be read, or is
-// not loaded within loadTimeout.
-func (c *bootFileCache) read(ctx context.Context, b fleet.Blob) []byte {
+// read returns a file. It returns nil if the file does not fit, cannot be read, or is not loaded within loadTimeout.
+func (c *bootFileCache) read(ctx context.Context, b fleet.Blob) *memoryFile {
 	f := c.load(b)
 	if f == nil {
 		return nil
@@ -99,8 +99,11 @@ func (c *bootFileCache) load(b fleet.Blob) *cachedFile {
 	c.bytes += f.size
 	c.loading.Go(func() {
 		defer close(f.ready)
-		var err error
-		if f.data, err = c.readBlob(b.Digest, f.size); err == nil {
+		data, err := c.readBlob(b.Digest, f.size)
+		if err == nil {
+			f.data, err = newMemoryFile(data)
+		}
+		if err == nil {
 			return
 		}
 		c.mu.Lock() // the next request tries again, and meets the error in the store
@@ -214,6 +217,7 @@ func availableMemory() int64 {
 // A memoryReader reads a cached file, or parts of it, for one response.
 type memoryReader struct {
 	parts [][]byte
+	file  *memoryFile // that has the parts; nil if they are on the heap
 	size  int64
 	pos   int64
 }
@@ -228,6 +232,7 @@ func newMemoryReader(parts ...[]byte) *memoryReader {
 
 // Read implements io.Reader.
 func (r *memoryReader) Read(p []byte) (int, error) {
+	defer runtime.KeepAlive(r.file)
 	data := r.next(int64(len(p)))
 	if len(data) == 0 && len(p) > 0 {
 		return 0, io.EOF

@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -37,17 +38,23 @@ func newTestCache(t *testing.T) (*bootFileCache, *atomic.Int64) {
 	return s, opened
 }
 
+// holds reports whether there is a file, and has these bytes.
+func holds(file *memoryFile, want []byte) bool {
+	defer runtime.KeepAlive(file)
+	return file != nil && bytes.Equal(file.data, want)
+}
+
 func TestConcurrentRequestsLoadAFileOnce(t *testing.T) {
 	s, opened := newTestCache(t)
 	file := blobOf(4, initrd)
 	first := s.read(t.Context(), file)
-	if !bytes.Equal(first, initrd) {
-		t.Fatalf("got %d bytes, want the initramfs", len(first))
+	if !holds(first, initrd) {
+		t.Fatal("got other bytes than the initramfs")
 	}
 	var asking sync.WaitGroup
 	for range 64 {
 		asking.Go(func() {
-			if got := s.read(t.Context(), file); len(got) == 0 || &got[0] != &first[0] {
+			if got := s.read(t.Context(), file); got != first {
 				t.Errorf("got other bytes than the first who asked")
 			}
 		})
@@ -105,14 +112,14 @@ func TestAFileThatCannotBeReadIsTriedAgain(t *testing.T) {
 	} {
 		answer = broken
 		if got := s.read(t.Context(), file); got != nil {
-			t.Errorf("%s: got %d bytes", what, len(got))
+			t.Errorf("%s: got %d bytes", what, len(got.data))
 		}
 		if files, held := s.usage(); files != 0 || held != 0 {
 			t.Errorf("%s: %d files of %d bytes are held", what, files, held)
 		}
 	}
 	answer = func() (Blob, error) { return memory(file.Digest) }
-	if !bytes.Equal(s.read(t.Context(), file), kernel) {
+	if !holds(s.read(t.Context(), file), kernel) {
 		t.Error("not read once it can be")
 	}
 }
@@ -135,7 +142,7 @@ func TestRequestsWaitForLoadingForALimitedTime(t *testing.T) {
 			t.Error("got a file that is on its way still")
 		}
 		close(slow)
-		if !bytes.Equal(s.read(t.Context(), blobOf(3, kernel)), kernel) {
+		if !holds(s.read(t.Context(), blobOf(3, kernel)), kernel) {
 			t.Error("not there after the disk went on")
 		}
 		s.close()

@@ -200,13 +200,29 @@ func (w *responseWriter) WriteHeader(status int) {
 
 // Write implements http.ResponseWriter.
 func (w *responseWriter) Write(p []byte) (int, error) {
+	return w.send(func() (int, error) { return w.ResponseWriter.Write(p) })
+}
+
+// writeFrom is Write for a slice that r has returned.
+func (w *responseWriter) writeFrom(r *memoryReader, p []byte) (int, error) {
+	if r.file == nil {
+		return w.Write(p)
+	}
+	return w.send(func() (int, error) {
+		n, err := io.Copy(w.ResponseWriter, r.file.section(p)) // by limitedConn.ReadFrom
+		return int(n), err
+	})
+}
+
+// send calls write with a new deadline, and counts what it has written.
+func (w *responseWriter) send(write func() (int, error)) (int, error) {
 	if w.status == 0 {
 		w.status = http.StatusOK
 	}
 	if err := w.control.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return 0, err
 	}
-	n, err := w.ResponseWriter.Write(p)
+	n, err := write()
 	w.sent += int64(n)
 	if err != nil {
 		w.err = err
@@ -226,8 +242,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 // takes one in writeTimeout is slow, not gone.
 const writeSize = 256 << 10
 
-// ReadFrom implements io.ReaderFrom, by which http.ServeContent copies. Cached files are written without a copy, which was
-// measured to be half as fast again as sendfile from a file in memory.
+// ReadFrom implements io.ReaderFrom, by which http.ServeContent copies. Cached files need no buffer in between.
 func (w *responseWriter) ReadFrom(src io.Reader) (written int64, err error) {
 	if l, ok := src.(*io.LimitedReader); ok {
 		if r, ok := l.R.(*memoryReader); ok {
@@ -237,7 +252,7 @@ func (w *responseWriter) ReadFrom(src io.Reader) (written int64, err error) {
 					break
 				}
 				var n int
-				n, err = w.Write(p)
+				n, err = w.writeFrom(r, p)
 				written += int64(n)
 			}
 			return written, err
