@@ -61,6 +61,7 @@ type options struct {
 	clients     int
 	off         int
 	onlyQueue   bool
+	rackDelay   time.Duration
 	mbit        int64
 	family      lab.Family
 	uefi        bool
@@ -72,6 +73,7 @@ func main() {
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-storm.json")
 	flag.IntVar(&o.clients, "clients", 2000, "`number` of nodes")
 	flag.IntVar(&o.off, "off", 0, "`number` of further nodes, which are configured and stay off")
+	flag.DurationVar(&o.rackDelay, "rack-delay", 0, "`time` between the power-on of one rack of 40 nodes and the next")
 	flag.BoolVar(&o.onlyQueue, "only-queue", false, "leave out the storm without admission control")
 	bare := flag.Int("bare", 0, "only run a bare server that answers with so many `bytes`; the benchmark uses this")
 	flag.Int64Var(&o.mbit, "link", 1000, "rate of each controller's link, in `Mbit/s`; 0 is no limit")
@@ -150,12 +152,13 @@ func storm(ctx context.Context, o options, rootfs string, flags ...string) (r *r
 		return nil, err
 	}
 	nodes, err := crowd.Open(ctx, cluster, crowd.Config{
-		Nodes:    o.clients + o.off,
-		Off:      func(node int) bool { return node >= o.clients },
-		Image:    "debian",
-		Files:    true,
-		Overlays: true,
-		UEFI:     o.uefi,
+		Nodes:     o.clients + o.off,
+		Off:       func(node int) bool { return node >= o.clients },
+		Image:     "debian",
+		Files:     true,
+		Overlays:  true,
+		RackDelay: o.rackDelay,
+		UEFI:      o.uefi,
 	})
 	for _, c := range cluster.Controllers {
 		err = errors.Join(err, c.Host.Link.Limit(o.mbit*1e6/8))
