@@ -60,7 +60,12 @@ const agentRank = -1
 func (t *ticket) compare(u *ticket) int { return cmp.Or(t.rank-u.rank, t.arrival-u.arrival) }
 
 func newBootQueue(limit int) *bootQueue {
-	return &bootQueue{limit: limit, slots: map[fleet.MAC]slot{}, tickets: map[fleet.MAC]*ticket{}, ranks: map[string]int{}}
+	return &bootQueue{
+		limit:   limit,
+		slots:   map[fleet.MAC]slot{},
+		tickets: map[fleet.MAC]*ticket{},
+		ranks:   map[string]int{},
+	}
 }
 
 // admit returns 0 if a machine may fetch its boot files, or else its place in the queue, from 1, and the seconds until it should ask again.

@@ -54,7 +54,8 @@ func TestPartsOfAMemoryFileArriveInOrder(t *testing.T) {
 		"bytes=10-521":  whole[10:522], // as much as net/http sends with the header
 		"bytes=10-9999": whole[10:10000],
 	} {
-		if _, got, err := do(t, http.MethodGet, server.URL, "Range", ranges); err != nil || !bytes.Equal([]byte(got), want) {
+		_, got, err := do(t, http.MethodGet, server.URL, "Range", ranges)
+		if err != nil || !bytes.Equal([]byte(got), want) {
 			t.Errorf("Range %q: got %d other bytes and error %v, want %d bytes", ranges, len(got), err, len(want))
 		}
 	}

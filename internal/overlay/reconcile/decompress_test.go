@@ -3,6 +3,7 @@ package reconcile
 import (
 	"bytes"
 	"compress/gzip"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -22,17 +23,17 @@ func TestDecompressRefusesWhatIsBrokenOrTooLarge(t *testing.T) {
 		content []byte
 		want    string
 	}{
-		"empty":                                  {nil, "EOF"},
-		"not gzip":                               {[]byte("127.0.0.1 localhost"), "invalid header"},
-		"cut off":                                {mebibyte[:len(mebibyte)/2], "unexpected EOF"},
-		"a wrong checksum":                       {wrongSum, "invalid checksum"},
-		"too large only with the file before it": {bytes.Repeat(mebibyte, fleet.MaxFilesResponse>>20), "more than 50 MiB"},
+		"empty":            {nil, "EOF"},
+		"not gzip":         {[]byte("127.0.0.1 localhost"), "invalid header"},
+		"cut off":          {mebibyte[:len(mebibyte)/2], "unexpected EOF"},
+		"a wrong checksum": {wrongSum, "invalid checksum"},
+		"too large in sum": {bytes.Repeat(mebibyte, fleet.MaxFilesResponse>>20), "more than 50 MiB"},
 	} {
 		err := Decompress(fleet.NodeFiles{
 			Files:    []fleet.NodeFile{{Path: "/good", Content: mebibyte, Gzip: true}},
 			Shadowed: []fleet.NodeFile{{Path: "/bad", Overlay: "site", Content: c.content, Gzip: true}},
 		})
-		if err == nil || !strings.Contains(err.Error(), "/bad of overlay site") || !strings.Contains(err.Error(), c.want) {
+		if got := fmt.Sprint(err); !strings.Contains(got, "/bad of overlay site") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %v, want an error about /bad with %q", name, err, c.want)
 		}
 	}
