@@ -1401,6 +1401,8 @@ declare namespace Api {
     from_origin: number;
     from_peers: number;
     have: number;
+    initramfs?: string;
+    kernel?: string;
     max_request?: number;
     paused?: string;
     peers?: number;
