@@ -22,11 +22,12 @@ import (
 
 // Limits on the download of a kernel or an initramfs.
 const (
-	peerHeaderTimeout = 3 * time.Second  // a node may be off
-	peerWaitTimeout   = 30 * time.Second // for the first byte: the node may still be fetching the file itself
-	peerBodyTimeout   = 15 * time.Second // is shorter, so that the nodes which wait for this one outlast a slow peer
-	peersTimeout      = time.Minute      // for both files, from all nodes together
-	bootFileTimeout   = 2 * time.Minute  // for one file from one controller
+	peerHeaderTimeout   = 3 * time.Second  // a node may be off
+	peerWaitTimeout     = 30 * time.Second // for the first byte: the node may still be fetching the file itself
+	peerBodyTimeout     = 15 * time.Second // is shorter, so that the nodes which wait for this one outlast a slow peer
+	peersTimeout        = time.Minute      // for both files, from all nodes together
+	serverHeaderTimeout = 10 * time.Second // if there is another controller; other nodes may wait for this one
+	bootFileTimeout     = 2 * time.Minute  // for one file from one controller
 )
 
 // fetchLimits are how long a server may take for the header of its response, then for the first byte of the file, and
@@ -112,7 +113,7 @@ func (k *kexec) expect(next fleet.NextBoot) (files []*bootFile, isNew bool) {
 func (k *kexec) askForPeers(ctx context.Context, request fleet.NextBootRequest) (answer fleet.NextBoot) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	request.WantPeers, request.Shares = true, k.seeding.canSendAgent()
+	request.WantPeers, request.Shares = true, k.seeding.canSend(minKexecUpload)
 	err := k.session.client.Call(ctx, client.Request{
 		Method:     http.MethodPost,
 		Path:       fleet.AgentNextPath,
@@ -142,8 +143,12 @@ func (k *kexec) fetch(ctx context.Context, files []*bootFile, next fleet.NextBoo
 			k.log.Warn("cannot fetch a file for kexec from a node, trying the next source", "err", err)
 		}
 		failed := errors.New("no controller to fetch it from")
-		for _, server := range next.Servers {
-			err := k.fetchFrom(ctx, server, f, fetchLimits{bootFileTimeout, bootFileTimeout, bootFileTimeout})
+		for i, server := range next.Servers {
+			limits := fetchLimits{bootFileTimeout, bootFileTimeout, bootFileTimeout}
+			if i < len(next.Servers)-1 {
+				limits.header = serverHeaderTimeout
+			}
+			err := k.fetchFrom(ctx, server, f, limits)
 			if err == nil {
 				return nil
 			}

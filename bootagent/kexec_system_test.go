@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -49,6 +50,7 @@ type kexecCluster struct {
 	t        *testing.T
 	pair     bootPair
 	fake     *fakeController
+	first    *tracker.Tracker   // of the controller that all nodes must ask for peers
 	trackers []*tracker.Tracker // of each controller
 	server   string             // the URL of a boot port
 
@@ -70,10 +72,14 @@ func newKexecCluster(t *testing.T, pair bootPair) *kexecCluster {
 		noError(t, err)
 		return countingListener{l, &c.sent}
 	}
+	firstAddress := ""
 	for range 3 {
 		l, own := listen(), tracker.New(func(netip.Addr) string { return "" }, func() int { return 3 })
 		at := l.Addr().(*net.TCPAddr).AddrPort()
 		c.trackers = append(c.trackers, own)
+		if c.first == nil || at.String() < firstAddress {
+			c.first, firstAddress = own, at.String()
+		}
 		ports := fleet.Ports{Control: at.Port()}
 		m.Controllers = append(m.Controllers, fleet.Controller{Address: at.Addr(), Ports: ports})
 		c.fake.l.Serve(l, c.fake.l.Issue(identity.RoleController, time.Now()), c.controller(own))
@@ -106,6 +112,11 @@ func (c *kexecCluster) controller(own *tracker.Tracker) http.HandlerFunc {
 		case fleet.AgentNextPath:
 			var request fleet.NextBootRequest
 			_ = json.NewDecoder(r.Body).Decode(&request)
+			_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice that the client has gone
+			if own != c.first {                // On a loaded machine, an agent asks a second controller after two seconds.
+				<-r.Context().Done()
+				return
+			}
 			files := tracker.BootFiles{Kernel: next.Kernel.Digest, Initramfs: next.Initramfs.Digest}
 			asks := tracker.KexecRequest{Node: node, Rack: rack, Addr: at, Files: files, Shares: request.Shares}
 			answer := next

@@ -194,6 +194,16 @@ func TestKexecTakesFilesFromControllersOnlyIfPeersFail(t *testing.T) {
 	}
 }
 
+func TestKexecWaitsLittleForASilentControllerIfThereIsAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, began := newKexecLab(t), time.Now()
+		err := l.kexec.loadKernel(t.Context(), fleet.NextBootRequest{}, l.pair.next("http://10.0.0.2", "http://"+bootPort))
+		if took := time.Since(began); err != nil || took != 2*serverHeaderTimeout {
+			t.Errorf("got %v after %s, want success after %s for each file", err, took, serverHeaderTimeout)
+		}
+	})
+}
+
 func TestKexecLoadsAndPassesOnNothingThatIsWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newKexecLab(t)
@@ -298,7 +308,7 @@ func TestANodeThatDoesNotSeedOffersNoKernel(t *testing.T) {
 	for name, stop := range map[string]func(*seeding){
 		"paused":      func(s *seeding) { s.pause = pauseState{reason: "a job runs"} },
 		"ended":       func(s *seeding) { s.pause = pauseState{"seed_after_boot is never", true} },
-		"a low limit": func(s *seeding) { s.settings.NodeUpload = 1 << 20 },
+		"a low limit": func(s *seeding) { s.settings.NodeUpload = 10e6 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -26,6 +26,10 @@ const (
 	carriedPrefix   = "kexec-"         // of their names in the root of the initramfs
 )
 
+// minKexecUpload is the lowest upload limit, in bytes per second, with which a node sends the files. Up to a dozen
+// nodes fetch them from it at once, and others wait for those.
+const minKexecUpload = 50e6
+
 // bootFileNames returns the names of kexec.files.
 func bootFileNames() []string { return []string{"kernel", "initramfs"} }
 
@@ -143,7 +147,7 @@ func moveToRAM(name string) (*bootFile, error) {
 func (k *kexec) addTo(r *fleet.Report) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.adopted && k.seeding.canSendAgent() && !k.seeding.isRebooting() {
+	if k.adopted && k.seeding.canSend(minKexecUpload) && !k.seeding.isRebooting() {
 		r.Swarm.Kernel, r.Swarm.Initramfs = k.files[0].Digest, k.files[1].Digest
 	}
 }

@@ -77,7 +77,8 @@ func (l *prefetchLab) run(a *agent) (stop func()) {
 
 // answer makes the controller order the image of a manifest, or none.
 func (l *prefetchLab) answer(image *fleet.Manifest, seeding fleet.Seeding) {
-	r := &fleet.ReportResponse{Origin: []netip.AddrPort{l.origin.Addr()}, Interval: reportloop.MinInterval, Seeding: seeding}
+	r := &fleet.ReportResponse{Origin: []netip.AddrPort{l.origin.Addr()}, Seeding: seeding}
+	r.Interval = reportloop.MinInterval
 	if image != nil {
 		ref := fleet.ImageRef{Name: "debian", Version: 2}
 		r.Prefetch = &fleet.PrefetchOrder{Image: ref, Root: image.Root, Torrent: image.Torrent, Origin: r.Origin}

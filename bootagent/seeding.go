@@ -53,7 +53,7 @@ type pauseState struct {
 func (s *seeding) addTo(r *fleet.Report) {
 	paused := s.paused()
 	r.Swarm.Paused, r.Swarm.Ended = paused.reason, paused.ended
-	if s.canSendAgent() && !s.isRebooting() {
+	if s.canSend(minAgentUpload) && !s.isRebooting() {
 		r.Swarm.Agent = s.program.digest
 	}
 }
@@ -99,11 +99,11 @@ func (s *seeding) end(reason string) {
 // minAgentUpload is the lowest upload limit, in bytes per second, with which the agent arrives long before a first stage gives up.
 const minAgentUpload = 4 << 20
 
-// canSendAgent reports whether machines that boot should fetch the agent from this node, or the files of a kexec.
-func (s *seeding) canSendAgent() bool {
+// canSend reports whether the node seeds now, and may upload at least at a rate.
+func (s *seeding) canSend(least fleet.Rate) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.pause.reason == "" && (s.settings.NodeUpload == 0 || s.settings.NodeUpload >= minAgentUpload)
+	return s.pause.reason == "" && (s.settings.NodeUpload == 0 || s.settings.NodeUpload >= least)
 }
 
 // An admission decides who may take part in the swarm. A refused peer makes it ask for a new allowlist, since the peer
@@ -138,7 +138,7 @@ func (ad *admission) allowPeer(peer netip.Addr) bool {
 }
 
 // callsForUpdate reports whether the node should ask now, after an allowlist has refused a peer. While the list stays
-// the same it asks only once in reportloop.MaxInterval, so that strangers cannot flood the controllers through the nodes.
+// the same it asks only once in half a minute, so that strangers cannot flood the controllers through the nodes.
 func (ad *admission) callsForUpdate(allowlist string, now time.Time) bool {
 	ad.mu.Lock()
 	defer ad.mu.Unlock()

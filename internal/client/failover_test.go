@@ -188,6 +188,9 @@ func TestASortedRequestGoesToTheFirstAddressThatAnswers(t *testing.T) {
 			if err != nil || want.calls.Load() != 1 {
 				t.Errorf("got %v, and head%d was asked %d times; want once", err, i+1, want.calls.Load())
 			}
+			if first := c.Addresses()[0]; first != "head3:7600" {
+				t.Errorf("other requests now go to %s first", first)
+			}
 			want.kill()
 			c.Close()
 		}

@@ -220,7 +220,9 @@ func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*h
 			}
 		case a := <-results:
 			if a.err == nil {
-				c.prefer(a.address)
+				if !r.Sorted { // or all clients would turn to one controller
+					c.prefer(a.address)
+				}
 				delete(cancels, a.address) // closing the answer cancels its context
 				return a.resp, nil
 			}

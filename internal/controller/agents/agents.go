@@ -52,13 +52,13 @@ func (a *Service) Routes() []api.Route {
 		api.AgentAttest.Bind(a.attest),
 		api.AgentReenroll.Bind(a.Reenroll),
 		api.AgentRenew.Bind(a.Renew),
-		api.AgentNext.Bind(a.next),
+		api.AgentNext.Bind(a.Next),
 		api.AgentReport.Bind(a.Report),
 	}
 }
 
-// next returns what a node boots next.
-func (a *Service) next(_ context.Context, from *api.Request, r fleet.NextBootRequest) (fleet.NextBoot, error) {
+// Next returns what a node boots next.
+func (a *Service) Next(_ context.Context, from *api.Request, r fleet.NextBootRequest) (fleet.NextBoot, error) {
 	state := a.State()
 	n, err := state.Resolve(from.Name)
 	if err != nil {

@@ -54,9 +54,10 @@ type queueKey struct {
 }
 
 type bootSource struct {
-	addr  netip.AddrPort
-	files BootFiles
-	until time.Time
+	addr   netip.AddrPort
+	files  BootFiles
+	until  time.Time
+	queues []queueKey
 }
 
 // KexecPeers returns the nodes from which a node fetches the files for its kexec, those of its rack first. shareFor is
@@ -82,6 +83,9 @@ func (t *Tracker) KexecPeers(r KexecRequest, now time.Time) (peers []netip.AddrP
 			queue = append(queue[1:], queue[0])
 		}
 		t.bootSources.queues[key] = queue
+		if len(queue) == 0 {
+			delete(t.bootSources.queues, key)
+		}
 	}
 	if !r.Shares {
 		return peers, 0
@@ -104,15 +108,26 @@ func (t *Tracker) setBootSource(key sourceKey, r KexecRequest, from time.Time, l
 			old.until = from.Add(lifetime)
 			return
 		}
-		old.until = time.Time{}
+		b.remove(key, old)
 	}
 	if r.Files == (BootFiles{}) {
 		return
 	}
-	s := &bootSource{addr: r.Addr, files: r.Files, until: from.Add(lifetime)}
+	s := &bootSource{addr: r.Addr, files: r.Files, until: from.Add(lifetime), queues: t.queuesOf(r)}
 	b.byNode[key] = s
-	for _, queue := range t.queuesOf(r) {
+	for _, queue := range s.queues {
 		b.queues[queue] = append(b.queues[queue], s)
+	}
+}
+
+// remove removes a source at once, so that a node which names other files in each report cannot fill the memory.
+func (b *bootSources) remove(key sourceKey, s *bootSource) {
+	delete(b.byNode, key)
+	for _, queue := range s.queues {
+		b.queues[queue] = slices.DeleteFunc(b.queues[queue], func(other *bootSource) bool { return other == s })
+		if len(b.queues[queue]) == 0 {
+			delete(b.queues, queue)
+		}
 	}
 }
 

@@ -110,3 +110,15 @@ func TestExpiredSourcesOfAKexecAreForgotten(t *testing.T) {
 		t.Errorf("the tracker still has %+v", left)
 	}
 }
+
+func TestANodeThatKeepsChangingItsFilesIsOneSource(t *testing.T) {
+	t.Parallel()
+	table, now, r := New(oneDomain, oneController), time.Now(), kexecOf(1, "r1")
+	for r.Files.Kernel[1] = range byte(100) {
+		reportFiles(table, r, now)
+		table.KexecPeers(r, now)
+	}
+	if has := table.bootSources; len(has.byNode) != 2 || len(has.queues) != 2 {
+		t.Errorf("the tracker has %d sources in %d queues, want 2 and 2", len(has.byNode), len(has.queues))
+	}
+}
