@@ -220,7 +220,8 @@ func (q *bootQueue) release(mac fleet.MAC) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if s, has := q.slots[mac]; has {
-		q.slotTime += (time.Since(s.admitted) - q.slotTime) / slotTimeSamples
+		kept := min(time.Since(s.admitted), 2*q.slotTime+slotTimeout) // one crawling machine must not set the pace
+		q.slotTime += (kept - q.slotTime) / slotTimeSamples
 		q.moved = time.Now()
 	}
 	delete(q.slots, mac)

@@ -170,3 +170,18 @@ func TestAStormDoesNotInheritThePaceOfASlowOne(t *testing.T) {
 		}
 	})
 }
+
+func TestOneCrawlingMachineDoesNotSetThePace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, mac := newBootQueue(128), fleet.MAC{1}
+		q.admit(t.Context(), mac, "", noSeeds)
+		for range time.Hour / (slotTimeout / 2) {
+			time.Sleep(slotTimeout / 2)
+			q.extend(mac)
+		}
+		q.release(mac)
+		if got := q.sleep(300); got != 0 {
+			t.Errorf("got a sleep of %d s near the front of the queue", got)
+		}
+	})
+}
