@@ -33,10 +33,10 @@ func (o Options) compressions() []string {
 }
 
 // storedCompression returns the compression that a new version for an architecture keeps if it can: that of the latest
-// version for the architecture, or else of the latest of all. It is "" if there is none, or its root cannot be read.
-func (o Options) storedCompression(store *blob.Store, arch string) string {
+// version for the architecture, or else of the latest of all. It is "" if there is none, or with a warning.
+func (o Options) storedCompression(store *blob.Store, arch string) (compression string, warnings []string) {
 	if o.Keep != "" || o.Compression != "" || len(o.Versions) == 0 {
-		return o.Keep
+		return o.Keep, nil
 	}
 	latest := o.Versions[len(o.Versions)-1]
 	for _, v := range o.Versions {
@@ -46,10 +46,11 @@ func (o Options) storedCompression(store *blob.Store, arch string) string {
 	}
 	s := openSource(store, latest.Root.Digest, o)
 	if s == nil {
-		return ""
+		return "", []string{fmt.Sprintf("this controller cannot reuse version %d, so the new one may have another "+
+			"compression; check its images with samara status, or choose one with --compression", latest.Number)}
 	}
 	_ = s.file.Close() // it was read only
-	return s.fsys.Compression()
+	return s.fsys.Compression(), nil
 }
 
 // choose returns the stored compression if it is among the possible ones, and else the first of those.

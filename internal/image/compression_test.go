@@ -85,7 +85,7 @@ func TestANewVersionKeepsItsCompression(t *testing.T) {
 		return append(withKernels(el9), configAt("boot/config-"+el9, compressions...))
 	}
 	all, store := reading(Zstd, Gzip, XZ), openStore(t)
-	roots := map[string]fleet.Blob{"lost": {Digest: fleet.Digest{1}}}
+	roots := map[string]fleet.Blob{}
 	for _, c := range []string{Zstd, Gzip, XZ} {
 		roots[c] = importTar(t, store, ordered(t, all), Options{Compression: c}).Root
 	}
@@ -111,7 +111,6 @@ func TestANewVersionKeepsItsCompression(t *testing.T) {
 		"gzip":         {all, stored(none, "amd64", Gzip), Gzip, "--compression zstd SOURCE IMAGE"},
 		"the latest":   {all, stored(none, "amd64", XZ, "amd64", Zstd), Zstd, ""},
 		"asked for":    {all, stored(Options{Compression: Gzip}, "amd64", XZ), Gzip, ""},
-		"a lost root":  {all, stored(none, "amd64", "lost"), Zstd, ""},
 
 		"its own architecture": {all, stored(none, "amd64", Zstd, "arm64", XZ), Zstd, ""},
 		"a new architecture":   {reading(Gzip, XZ), stored(none, "arm64", XZ), XZ, advice},
@@ -136,6 +135,12 @@ func TestANewVersionKeepsItsCompression(t *testing.T) {
 			wantWarnings(t, r.Warnings)
 		})
 	}
+}
+
+func TestALostRootIsNoReasonToChangeTheCompressionSilently(t *testing.T) {
+	lost := fleet.ImageVersion{Number: 3, Arch: "amd64", Root: fleet.Blob{Digest: fleet.Digest{1}}}
+	r := importTar(t, openStore(t), ordered(t, bootable()), Options{Versions: []fleet.ImageVersion{lost}})
+	wantWarnings(t, r.Warnings, "cannot reuse version 3")
 }
 
 func TestCompressionThatNoKernelReadsIsRefused(t *testing.T) {

@@ -95,7 +95,8 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	}
 	p.pool.earlier = openEarlier(ctx, store, o)
 	// What the kernels can read is known only at the end of the stream.
-	if err := p.pack(ctx, tar, choose(offered, o.storedCompression(store, ""))); err != nil {
+	likely, _ := o.storedCompression(store, "")
+	if err := p.pack(ctx, tar, choose(offered, likely)); err != nil {
 		return Result{}, err
 	}
 	newMeter(o.Progress, StageCheck).report()
@@ -138,7 +139,8 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		res.Signatures = append(res.Signatures, secureboot.DescribeKernel(ctx, fsys, k.arch, k.release, k.bytes))
 	}
 
-	stored := o.storedCompression(store, res.Arch)
+	stored, warnings := o.storedCompression(store, res.Arch)
+	res.Warnings = append(res.Warnings, warnings...)
 	compression := choose(readable, stored)
 	if faster := readable[:slices.Index(readable, compression)]; len(faster) > 0 {
 		res.Notes = append(res.Notes, adviseCompression(compression, faster))
