@@ -179,17 +179,22 @@ func (d *Download) rerequest(now time.Time) {
 	}
 }
 
-// blocking returns the nodes that were last asked for any of some pieces, and have sent no block since a time. The
-// library does not move the last request of a peer to one that has been idle for longer.
+// blocking returns the nodes that are asked for any of some pieces, and have sent no block since a time. The library
+// does not move the last request of a peer to one that has been idle for longer. If most peers are silent the fault is
+// likely here, and none is blocking.
 func (d *Download) blocking(pieces []int, since time.Time) (peers []*torrent.PeerConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, piece := range pieces {
 		p := d.lastAsked[piece]
 		c := d.peers[p]
-		if c != nil && c.pending > 0 && c.lastProgress.Before(since) && !d.client.isOrigin(c.addr.Addr()) {
+		silent := c != nil && d.requested[piece] > 0 && c.pending > 0 && c.lastProgress.Before(since)
+		if silent && !d.client.isOrigin(c.addr.Addr()) && !slices.Contains(peers, p) {
 			peers = append(peers, p)
 		}
+	}
+	if 2*len(peers) > len(d.peers) {
+		return nil
 	}
 	return peers
 }

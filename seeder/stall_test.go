@@ -229,3 +229,10 @@ func TestANodeThatHoldsUpAPieceIsBlocking(t *testing.T) {
 		t.Errorf("%d peers are blocking; want only the silent node, and neither a controller nor one that sends", len(got))
 	}
 }
+
+func TestNobodyIsBlockingWhileMostPeersAreSilent(t *testing.T) {
+	c := newCrew(t, 4, false)
+	if got := c.blocking([]int{0, 1, 2}, c.at.Add(time.Second)); len(got) > 0 {
+		t.Errorf("%d peers are blocking", len(got))
+	}
+}

@@ -118,6 +118,33 @@ func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 	return a, state, v.Root.Digest
 }
 
+func TestOnlyANodeThatAsksForThemGetsPeersForItsKexec(t *testing.T) {
+	t.Parallel()
+	a, _, _ := newAgents(t)
+	a.NextBoot = func(fleet.MAC, netip.Addr, string) (fleet.NextBoot, error) {
+		return fleet.NextBoot{Kernel: fleet.Blob{Digest: fleet.Digest{7}, Size: 1}}, nil
+	}
+	ask := func(node, address string, r fleet.NextBootRequest) fleet.NextBoot {
+		next, err := a.Next(t.Context(), requestOf(node, netip.MustParseAddrPort(address)), r)
+		must(t, err)
+		return next
+	}
+	first := ask("n1", "10.0.0.9:700", fleet.NextBootRequest{Method: fleet.MethodKexec, WantPeers: true, Shares: true})
+	if len(first.Peers) > 0 || first.ShareFor == 0 {
+		t.Errorf("the first node gets %v, and shares for %s; want no peer, and some time", first.Peers, first.ShareFor)
+	}
+	for want, requests := range map[string][]fleet.NextBootRequest{
+		"[10.0.0.9:7602]": {{Method: fleet.MethodKexec, WantPeers: true}},
+		"[]":              {{Method: fleet.MethodKexec}, {Method: fleet.MethodReboot, WantPeers: true, Shares: true}},
+	} {
+		for _, r := range requests {
+			if got := ask("n2", "10.0.0.10:700", r); fmt.Sprint(got.Peers) != want || got.ShareFor != 0 {
+				t.Errorf("%+v: got %v, and shares for %s; want %s, and not to share", r, got.Peers, got.ShareFor, want)
+			}
+		}
+	}
+}
+
 func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	t.Parallel()
 	a, state, root := newAgents(t)
@@ -125,7 +152,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	first := report(root, 0, false)
 	got, err := a.Report(t.Context(), requestOf("n2", from), first)
 	must(t, err)
-	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != tracker.ReportInterval(0, 1, false) ||
+	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != tracker.ReportInterval(0, 1) ||
 		got.Seeding.NodeUpload != 1<<20 {
 		t.Errorf("the first of a cold image: %+v, want both controllers", got)
 	}
@@ -135,7 +162,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	known := first
 	known.Swarm.Allowlist = got.Allowlist.ID
 	got, err = a.Report(t.Context(), requestOf("n2", from), known)
-	if err != nil || got.Allowlist != nil || got.Interval != tracker.ReportInterval(1, 1, false) {
+	if err != nil || got.Allowlist != nil || got.Interval != tracker.ReportInterval(1, 1) {
 		t.Errorf("one with the roster is told %v, to ask again after %s, %v", got.Allowlist, got.Interval, err)
 	}
 	got, err = a.Report(t.Context(), requestOf("n1", netip.MustParseAddrPort("10.0.0.9:4000")), first)

@@ -188,7 +188,7 @@ type observationMerger struct {
 	now      func() time.Time
 }
 
-// merge merges the observations that another controller has sent, and returns how long to wait before it is asked again.
+// merge merges the observations that another controller has sent, and returns the pause until it is asked again.
 func (m *observationMerger) merge(o api.Observations, from string) (pause time.Duration) {
 	now := m.now()
 	m.enrolled.Merge(o.Enrolled)

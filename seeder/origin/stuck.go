@@ -52,7 +52,7 @@ func (o *Origin) stuckPieces() (stuck []int) {
 		advertised++
 		if 2*int(c.copies) <= len(o.order) {
 			rare++
-			if o.now-max(c.lastSpread, o.lastJoin) >= wait {
+			if o.now >= min(max(c.lastSpread, o.lastJoin)+wait, c.lastSpread+slowFactor*wait) { // as in allowRepeats
 				stuck = append(stuck, i)
 			}
 		}

@@ -113,6 +113,21 @@ func TestTheWaitForAStuckPieceFollowsTheSwarm(t *testing.T) {
 	}
 }
 
+func TestNewcomersPutAStuckPieceOffForFourWaitsAtMost(t *testing.T) {
+	s := (&fastSwarm{t: t, hop: 10 * time.Millisecond, failed: []Peer{3}, fail: ignoresPiece}).start()
+	for at := time.Second / 2; at < 4*time.Second; at += time.Second / 2 {
+		newcomer := swarmPeers + Peer(at/time.Millisecond)
+		s.Join(at, newcomer, "")
+		s.Leave(at, newcomer)
+		if got := s.runUntil(at); got != "" {
+			t.Fatalf("at %s pieces %q were repeated", at, got)
+		}
+	}
+	if got := s.runUntil(4 * time.Second); got != "3" {
+		t.Errorf("repeated pieces %q, want 3", got)
+	}
+}
+
 func TestNoPieceIsStuckWhileManyAreRare(t *testing.T) {
 	keepsPiece := func(s *fastSwarm, p Peer, piece int) { fetch(s.t, s.Origin, s.now, p, piece) }
 	s := (&fastSwarm{t: t, hop: 10 * time.Millisecond, failed: []Peer{0, 1, 2, 3, 4}, fail: keepsPiece}).start()

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // fedOf has nodes start or report again, and returns the names of those that get the origin.
@@ -36,6 +38,9 @@ func TestTrackersShareTheQuotaOfTheOrigin(t *testing.T) {
 func TestTheQuotaCountsOnlyNodesThatStillDownload(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	part := swarmPart{blob: theImage}
+	reports := func(r fleet.Report) func(*Tracker) {
+		return func(t *Tracker) { t.Report("n1", "", swarmPort(1), r, now) }
+	}
 	for name, c := range map[string]struct {
 		after time.Duration
 		ends  func(*Tracker)
@@ -43,8 +48,8 @@ func TestTheQuotaCountsOnlyNodesThatStillDownload(t *testing.T) {
 	}{
 		"they download":     {time.Second, func(*Tracker) {}, false},
 		"they are silent":   {FetchTimeout, func(*Tracker) {}, true},
-		"one is complete":   {0, func(t *Tracker) { t.Report("n1", "", swarmPort(1), report(theImage, 9, true), now) }, true},
-		"one boots another": {0, func(t *Tracker) { t.Report("n1", "", swarmPort(1), report(otherImage, 0, false), now) }, true},
+		"one is complete":   {0, reports(report(theImage, 9, true)), true},
+		"one boots another": {0, reports(report(otherImage, 0, false)), true},
 	} {
 		table := New(oneDomain, func() int { return 3 })
 		fedOf(table, 100, now)

@@ -55,26 +55,23 @@ const largeSwarm = 1000
 
 // ReportInterval returns when a node that fetches a blob reports again, after so many earlier responses in a swarm of
 // so many members. The first intervals are short, since nodes that started at about the same time may not know each
-// other yet. Agents accept no less than 500 ms. progressed is whether the node has more than at its last report.
-func ReportInterval(responses, members int, progressed bool) time.Duration {
+// other yet. Agents accept no less than 500 ms.
+func ReportInterval(responses, members int) time.Duration {
 	first := []time.Duration{500 * time.Millisecond, time.Second}
 	if members > largeSwarm {
 		first = []time.Duration{maxGraphAge + 100*time.Millisecond} // the graph has the node by then
 	}
-	switch {
-	case responses < len(first):
+	if responses < len(first) {
 		return first[responses]
-	case progressed:
-		return calmInterval(members)
 	}
 	return fetchReportInterval
 }
 
-// calmInterval returns the interval of a node whose download goes well. It grows with the swarm, so that all its nodes
-// together send a thousand reports a second. With the jitter of agents it stays below starvingAfter, from which a node
-// is shown as stalled.
-func calmInterval(members int) time.Duration {
-	return min(max(fetchReportInterval, time.Duration(members)*time.Millisecond), maxFetchReportInterval)
+// calmInterval returns the interval of a node whose download goes well, while so many nodes fetch its blob. It grows
+// with them, so that they send about a thousand reports a second. With the jitter of agents it stays below
+// starvingAfter, from which a node is shown as stalled.
+func calmInterval(fetching int) time.Duration {
+	return min(max(fetchReportInterval, time.Duration(fetching)*time.Millisecond), maxFetchReportInterval)
 }
 
 // A Tracker records which node holds or fetches which blob, from the nodes' reports to any controller, and assigns
@@ -87,6 +84,7 @@ type Tracker struct {
 	nodes     map[string]trackedNode               // in the swarms of the images that they run
 	next      map[string]trackedNode               // in the swarms of the images that they prefetch, which are others
 	swarms    map[fleet.Digest]map[string]struct{} // nodes by the blob that they hold or fetch
+	fetching  map[fleet.Digest]int                 // how many of them are incomplete
 	swept     time.Time                            // when sweep last ran
 	snapshots map[fleet.Digest]*swarmSnapshot
 	grants    map[swarmPart]map[string]bool // the nodes to which this tracker has given the origin
@@ -126,6 +124,7 @@ func New(domain func(netip.Addr) string, controllers func() int) *Tracker {
 		controllers: controllers,
 		nodes:       map[string]trackedNode{},
 		next:        map[string]trackedNode{},
+		fetching:    map[fleet.Digest]int{},
 		swarms:      map[fleet.Digest]map[string]struct{}{},
 		snapshots:   map[fleet.Digest]*swarmSnapshot{},
 		grants:      map[swarmPart]map[string]bool{},
@@ -199,8 +198,12 @@ func (t *Tracker) MaxRequest(now time.Time) int64 {
 // record replaces the record of a node in t.nodes or t.next. The caller holds t.mu.
 func (t *Tracker) record(table map[string]trackedNode, node string, p trackedNode, now time.Time) {
 	old, known := table[node]
+	if known {
+		t.countFetching(old, -1)
+	}
+	t.countFetching(p, 1)
 	p.lastProgress = p.lastSeen
-	p.grace = 3 * (calmInterval(len(t.swarms[p.swarm.Blob])) - fetchReportInterval)
+	p.grace = 3 * (calmInterval(t.fetching[p.swarm.Blob]) - fetchReportInterval)
 	if known && old.bootID == p.bootID && old.swarm.Blob == p.swarm.Blob {
 		p.responses = old.responses
 		p.rate = old.rateWith(p)
@@ -224,10 +227,21 @@ func (t *Tracker) record(table map[string]trackedNode, node string, p trackedNod
 	table[node] = p
 }
 
+// countFetching adds n to the incomplete nodes of a record's swarm, if it is of such a node. The caller holds t.mu.
+func (t *Tracker) countFetching(p trackedNode, n int) {
+	if !p.swarm.Complete {
+		t.fetching[p.swarm.Blob] += n
+	}
+	if t.fetching[p.swarm.Blob] == 0 {
+		delete(t.fetching, p.swarm.Blob)
+	}
+}
+
 // endPrefetch removes a node from the swarm of its prefetch, if it is in one. The caller holds t.mu.
 func (t *Tracker) endPrefetch(node string) {
 	if p, known := t.next[node]; known {
 		delete(t.next, node)
+		t.countFetching(p, -1)
 		t.leaveSwarm(node, p.swarm.Blob)
 		t.countChange(p.swarm.Blob)
 	}
@@ -277,6 +291,7 @@ func (t *Tracker) sweep(now time.Time) {
 	for name, p := range t.nodes {
 		if now.Sub(p.lastSeen) > forgetAfter {
 			delete(t.nodes, name)
+			t.countFetching(p, -1)
 			delete(t.agents, p.addr)
 			t.leaveSwarm(name, p.swarm.Blob)
 			t.endPrefetch(name)
@@ -462,8 +477,11 @@ func (t *Tracker) respond(
 	if answer.Origin && !request.Starving && len(answer.Peers) > 0 {
 		answer.Origin = t.grantOrigin(part, node, request.First, now)
 	}
+	interval := ReportInterval(p.responses, len(t.swarms[swarm.Blob]))
 	progressed := p.swarm.Have > 0 && p.lastProgress.Equal(p.lastSeen)
-	interval := ReportInterval(p.responses, len(t.swarms[swarm.Blob]), progressed)
+	if progressed && interval == fetchReportInterval {
+		interval = calmInterval(t.fetching[swarm.Blob])
+	}
 	if p, known := table[node]; known {
 		p.responses++
 		table[node] = p

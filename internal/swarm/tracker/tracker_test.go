@@ -497,10 +497,12 @@ func TestAWaveIsFedByTheWaveBeforeAsSoonAsThatReports(t *testing.T) {
 
 func TestANodeOfALargeSwarmReportsLessOftenWhileItProgresses(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for members, want := range map[int]time.Duration{2000: 2 * time.Second, 4000: 4 * time.Second, 10_000: 6 * time.Second} {
+	const second = time.Second
+	for members, want := range map[int]time.Duration{1: 2 * second, 4000: 4 * second, 10_000: 6 * second} {
 		table, at := New(oneDomain, oneController), now
-		for i := range members {
+		for i := range 10_000 { // seeds do not count
 			table.Report(fmt.Sprint("n", i), "", swarmPort(1), report(theImage, 0, false), now)
+			table.Report(fmt.Sprint("n", i), "", swarmPort(1), report(theImage, 0, i >= members), now)
 		}
 		ask := func(have int64) time.Duration {
 			at = at.Add(time.Second)
@@ -514,6 +516,9 @@ func TestANodeOfALargeSwarmReportsLessOftenWhileItProgresses(t *testing.T) {
 		}
 		if !table.nodes["n0"].alive(at.Add(3*want)) || table.nodes["n0"].alive(at.Add(4*want)) {
 			t.Errorf("%d members: the node is not overdue after three missed reports", members)
+		}
+		if table.sweep(at.Add(2 * forgetAfter)); len(table.fetching) > 0 {
+			t.Errorf("%d members: the tracker still counts %v", members, table.fetching)
 		}
 	}
 }

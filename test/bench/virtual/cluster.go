@@ -51,7 +51,7 @@ func (r runner) simulateLarge(ctx context.Context, costs virtualswarm.Costs) (ro
 	return rows, err
 }
 
-// fromControllers returns the seconds in which the controllers send so many bytes to each node, if they fill their links.
+// fromControllers returns the seconds in which the controllers' links carry so many bytes to each node.
 func fromControllers(s virtualswarm.Scenario, bytes float64) float64 {
 	return float64(s.Nodes) * bytes * (1 + s.Overhead) / (float64(s.Controllers) * s.Link)
 }

@@ -76,7 +76,8 @@ func TestATableReplacesOnlyItsSection(t *testing.T) {
 	if err == nil {
 		err = clusterTable.write(docs, "new\n")
 	}
-	if got := read(t, docs, pageName); err != nil || got != before+"\nnew\n\n"+after || !strings.Contains(after, "## DNS") {
+	got := read(t, docs, pageName)
+	if err != nil || got != before+"\nnew\n\n"+after || !strings.Contains(after, "## DNS") {
 		t.Errorf("got %v and the page:\n%s", err, got)
 	}
 }

@@ -76,7 +76,7 @@ func (w *swarm) report(p int32) fleet.Report {
 	return r
 }
 
-// exchange gives controller c what another one has observed. Its next request follows after a pause, and waits for news.
+// exchange gives controller c what another one has observed. Its next request follows after a pause.
 func (w *swarm) exchange(c, from int32) {
 	x := &w.controllers[c].exchanges[from]
 	for _, o := range x.boots {

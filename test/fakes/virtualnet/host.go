@@ -68,7 +68,7 @@ func (n *Network) Add(m Machine) *Host {
 	return h
 }
 
-// SetCutOff cuts a rack's uplink, or mends it.
+// SetCutOff cuts a rack's uplink, or connects it again.
 func (n *Network) SetCutOff(r *Rack, cutOff bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
