@@ -35,7 +35,7 @@ const (
 	nearRings   = 3  // within a rack
 	farRings    = 2  // over all racks
 	spareRings  = 2  // over all racks, for members with too few peers and for starving ones
-	farReach    = 2  // distance on a far ring within which a member of another rack is preferred
+	fillReach   = 4  // further members on a ring of the rack, which replace neighbours that several rings have in common
 	enoughPeers = 8  // peers with which the spare rings are not used
 	fullMesh    = 12 // up to that many members, everybody gets everybody
 )
@@ -46,7 +46,7 @@ const (
 	MaxPeers = 2*(nearRings+farRings+spareRings) + completePeers
 	// MaxInDegree is in how many responses an incomplete member appears at most, apart from those to paused members and
 	// non-members.
-	MaxInDegree = 2*nearRings + 2*farReach*farRings + 2*spareRings
+	MaxInDegree = 2*(nearRings+farRings+spareRings) + fillReach
 	// MaxInDegreeComplete is the same for a complete member.
 	MaxInDegreeComplete = MaxInDegree + nearSlots + farSlots
 )
@@ -297,13 +297,14 @@ func (p *selection) addNeighbours(q Request) {
 		p.addAdjacent(&p.near[i])
 	}
 	if q.First && !q.Starving && len(p.peers) > 0 {
-		p.addRemote(&p.far[0])
-		p.fillFromRack()
+		p.addAdjacent(&p.far[0])
+		p.fillFromRack(enoughPeers)
 		return
 	}
 	for i := range p.far {
-		p.addRemote(&p.far[i])
+		p.addAdjacent(&p.far[i])
 	}
+	p.fillFromRack(2 * (nearRings + farRings))
 	for i := range p.spare {
 		if q.Starving || len(p.peers) < enoughPeers {
 			p.addAdjacent(&p.spare[i])
@@ -311,10 +312,11 @@ func (p *selection) addNeighbours(q Request) {
 	}
 }
 
-// fillFromRack adds further members of the node's rack, until it has enough peers.
-func (p *selection) fillFromRack() {
+// fillFromRack adds further members of the node's rack, until it has so many peers. Nodes divide their upload evenly,
+// so one with 8 peers among others with 11 would download at three quarters of their rate.
+func (p *selection) fillFromRack(peers int) {
 	s := p.near[0].position(p.hash, p.rack, p.self)
-	for k := 2; k <= min(len(s.circle), enoughPeers) && len(p.peers) < enoughPeers; k++ {
+	for k := 2; k <= min(len(s.circle), 1+fillReach) && len(p.peers) < peers; k++ {
 		p.add(s.step(k))
 	}
 }
@@ -324,25 +326,6 @@ func (p *selection) addAdjacent(r *ring) {
 	if s := r.position(p.hash, p.rack, p.self); len(s.circle) > 0 {
 		p.add(s.step(1))
 		p.add(s.step(-1))
-	}
-}
-
-// addRemote adds, in both directions of a ring, the first member of another rack within farReach, else the neighbour. A
-// neighbour in the same rack can be skipped, because the near rings connect it; so the graph stays connected.
-func (p *selection) addRemote(r *ring) {
-	s := r.position(p.hash, p.rack, p.self)
-	if len(s.circle) == 0 {
-		return
-	}
-	for _, direction := range [...]int{1, -1} {
-		choice := s.step(direction)
-		for k := 1; k <= farReach; k++ {
-			if m := s.step(k * direction); p.members[m].rack != p.rack {
-				choice = m
-				break
-			}
-		}
-		p.add(choice)
 	}
 }
 

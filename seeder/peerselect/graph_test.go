@@ -95,7 +95,7 @@ func TestGraphSurvivesTheLossOfARack(t *testing.T) {
 // TestLeavingMemberChangesItsNeighboursOnly counts whose peers change. A member has two neighbours on each near and spare
 // ring and four within reach on each far one; a complete one is given to few besides.
 func TestLeavingMemberChangesItsNeighboursOnly(t *testing.T) {
-	const onRings = 2*nearRings + 2*farReach*farRings + 2*spareRings
+	const onRings = MaxInDegree
 	rng := rand.New(rand.NewPCG(5, 6))
 	for trial := range 60 {
 		n := 20 + rng.IntN(300)
@@ -174,5 +174,30 @@ func BenchmarkFor(b *testing.B) {
 	for b.Loop() {
 		table.PeersFor(Request{Name: ms[i%len(ms)].Name})
 		i++
+	}
+}
+
+// Nodes divide their upload evenly among their peers, so the graph decides how fast each one can download.
+func TestEveryMemberGetsNearlyAWholeLink(t *testing.T) {
+	for _, racks := range []int{1, 2, 6, 25} {
+		ms := even(40*max(racks, 6), racks)
+		peers := make([]map[int]bool, len(ms))
+		for i := range peers {
+			peers[i] = map[int]bool{}
+		}
+		for i, told := range graphOf(t, ms, New(ms, 7), false).told {
+			for _, other := range told {
+				peers[i][other], peers[other][i] = true, true
+			}
+		}
+		for i := range ms {
+			links := 0.0
+			for other := range peers[i] {
+				links += 1 / float64(len(peers[other]))
+			}
+			if links < 0.88 {
+				t.Errorf("in %d racks, the peers of %s give it %.2f of a link", racks, ms[i].Name, links)
+			}
+		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // Limits of the interval between reports.
 const (
-	MinInterval = 500 * time.Millisecond
+	MinInterval = 250 * time.Millisecond
 	MaxInterval = 30 * time.Second
 	Delay       = 300 * time.Millisecond // after a change, so that one report has several
 )

@@ -55,9 +55,9 @@ const largeSwarm = 1000
 
 // ReportInterval returns when a node that fetches a blob reports again, after so many earlier responses in a swarm of
 // so many members. The first intervals are short, since nodes that started at about the same time may not know each
-// other yet. Agents accept no less than 500 ms.
+// other yet. Agents accept no less than 250 ms, and those of earlier releases 500 ms.
 func ReportInterval(responses, members int) time.Duration {
-	first := []time.Duration{500 * time.Millisecond, time.Second}
+	first := []time.Duration{250 * time.Millisecond, time.Second}
 	if members > largeSwarm {
 		first = []time.Duration{maxGraphAge + 100*time.Millisecond} // the graph has the node by then
 	}

@@ -382,7 +382,7 @@ func TestANodeReportsSoonerAtFirst(t *testing.T) {
 	const ms = time.Millisecond
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	for others, want := range map[int][]time.Duration{
-		3:          {500 * ms, 1000 * ms, 2000 * ms, 2000 * ms},
+		3:          {250 * ms, 1000 * ms, 2000 * ms, 2000 * ms},
 		largeSwarm: {600 * ms, 2000 * ms, 2000 * ms, 2000 * ms},
 	} {
 		table := New(oneDomain, oneController)
