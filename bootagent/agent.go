@@ -69,7 +69,7 @@ type agent struct {
 	health     health
 	image      image
 	inventory  inventory
-	kexec      kexec
+	kexec      kexecFiles
 	kubernetes kubernetesWorker
 	parts      machineParts
 	prefetch   prefetch

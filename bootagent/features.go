@@ -249,7 +249,7 @@ func (a *agent) connectImage() {
 		isRebooting: a.reboots.requested.Load,
 		changed:     make(chan struct{}, 1),
 	}
-	a.kexec = kexec{
+	a.kexec = kexecFiles{
 		log:        a.log,
 		session:    &a.session,
 		seeding:    &a.seeding,

@@ -22,32 +22,38 @@ import (
 
 // Limits on the download of a kernel or an initramfs.
 const (
-	peerHeaderTimeout   = 3 * time.Second  // a node may be off
-	peerWaitTimeout     = 30 * time.Second // for the first byte: the node may still be fetching the file itself
-	peerBodyTimeout     = 15 * time.Second // is shorter, so that the nodes which wait for this one outlast a slow peer
-	peersTimeout        = time.Minute      // for both files, from all nodes together
-	serverHeaderTimeout = 10 * time.Second // if there is another controller; other nodes may wait for this one
-	bootFileTimeout     = 2 * time.Minute  // for one file from one controller
+	// peerHeaderTimeout is short, because the peer may be off.
+	peerHeaderTimeout = 3 * time.Second
+	// peerWaitTimeout limits the wait for the first byte. The peer may still be fetching the file itself.
+	peerWaitTimeout = 30 * time.Second
+	// peerBodyTimeout is below peerWaitTimeout, so that this node leaves a slow peer before other nodes leave it.
+	peerBodyTimeout = 15 * time.Second
+	// peersTimeout limits the time for both files, from all peers together.
+	peersTimeout = time.Minute
+	// serverHeaderTimeout applies while there is another controller to ask, since other nodes may wait for this one.
+	serverHeaderTimeout = 10 * time.Second
+	// bootFileTimeout limits the time for one file from one source.
+	bootFileTimeout = 2 * time.Minute
 )
 
 // fetchLimits are how long a server may take for the header of its response, then for the first byte of the file, and
 // then for the rest.
 type fetchLimits struct{ header, firstByte, rest time.Duration }
 
-// A kexec has the kernel and the initramfs that the node was started with by a kexec, or that it starts next. Every
+// kexecFiles are the kernel and the initramfs that the node was started with by a kexec, or that it starts next. Every
 // node of an image version has the same ones, and controllers send them to anybody, so they hold no secret.
-type kexec struct {
+type kexecFiles struct {
 	log        *slog.Logger
 	session    *session
 	seeding    *seeding
-	memory     func() (total, available int64, err error)          // is download.Memory, or a test's
-	load       func(kernel, initramfs *os.File, line string) error // is kexecLoad, or a test's
+	memory     func() (total, available int64, err error)          // download.Memory, unless a test replaces it
+	load       func(kernel, initramfs *os.File, line string) error // kexecLoad, unless a test replaces it
 	peerLimits fetchLimits
 
 	mu       sync.Mutex
 	files    []*bootFile // the kernel and the initramfs, or none
 	adopted  bool        // they are those of this boot, and loadKernel does not use them
-	uploads  int         // that have begun and not ended
+	uploads  int         // the number of uploads in progress
 	lastUsed time.Time   // when they were adopted, or the last upload ended
 }
 
@@ -55,7 +61,7 @@ type kexec struct {
 type bootFile struct {
 	fleet.Blob
 	fetched chan struct{} // is closed once file does not change any more
-	file    *os.File      // is verified; nil if the download has failed
+	file    *os.File      // the verified contents, or nil if the download has failed
 }
 
 // path returns where nodes and controllers serve the file.
@@ -69,7 +75,7 @@ func (f *bootFile) ReadAt(b []byte, offset int64) (int, error) {
 
 // loadKernel loads the kernel that the node boots next, to start it without the firmware. next is the response to
 // request. It returns once the nodes that fetch the same files from this one have them, or after maxUploadDelay.
-func (k *kexec) loadKernel(ctx context.Context, request fleet.NextBootRequest, next fleet.NextBoot) error {
+func (k *kexecFiles) loadKernel(ctx context.Context, request fleet.NextBootRequest, next fleet.NextBoot) error {
 	files, isNew := k.expect(next) // first, since other nodes may come before the controller's answer does
 	defer k.drop()
 	answer := k.askForPeers(ctx, request)
@@ -94,7 +100,7 @@ func (k *kexec) loadKernel(ctx context.Context, request fleet.NextBootRequest, n
 }
 
 // expect returns the files of the next boot, and offers them to other nodes. They are new unless this boot has them.
-func (k *kexec) expect(next fleet.NextBoot) (files []*bootFile, isNew bool) {
+func (k *kexecFiles) expect(next fleet.NextBoot) (files []*bootFile, isNew bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	isNew = !k.adopted || k.files[0].Blob != next.Kernel || k.files[1].Blob != next.Initramfs
@@ -110,7 +116,7 @@ func (k *kexec) expect(next fleet.NextBoot) (files []*bootFile, isNew bool) {
 
 // askForPeers repeats a request at the controller that all nodes ask, so that it knows who else is about to kexec.
 // The answer has no peers if that fails, or if the controller is of an earlier release.
-func (k *kexec) askForPeers(ctx context.Context, request fleet.NextBootRequest) (answer fleet.NextBoot) {
+func (k *kexecFiles) askForPeers(ctx context.Context, request fleet.NextBootRequest) (answer fleet.NextBoot) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	request.WantPeers, request.Shares = true, k.seeding.canSend(minKexecUpload)
@@ -131,7 +137,7 @@ func (k *kexec) askForPeers(ctx context.Context, request fleet.NextBootRequest) 
 
 // fetch downloads each file from the first source that sends what its digest says: the peers, and then the controllers.
 // A peer that has failed is not asked again.
-func (k *kexec) fetch(ctx context.Context, files []*bootFile, next fleet.NextBoot) error {
+func (k *kexecFiles) fetch(ctx context.Context, files []*bootFile, next fleet.NextBoot) error {
 	fromPeers, cancel := context.WithTimeout(ctx, peersTimeout)
 	defer cancel()
 	fetchOne := func(f *bootFile) error {
@@ -169,7 +175,7 @@ func (k *kexec) fetch(ctx context.Context, files []*bootFile, next fleet.NextBoo
 }
 
 // fetchFrom downloads a file over plain HTTP into RAM, and verifies it.
-func (k *kexec) fetchFrom(ctx context.Context, server string, f *bootFile, limits fetchLimits) error {
+func (k *kexecFiles) fetchFrom(ctx context.Context, server string, f *bootFile, limits fetchLimits) error {
 	ctx, cancel := context.WithTimeout(ctx, bootFileTimeout)
 	defer cancel()
 	ctx, fail := context.WithCancelCause(ctx)

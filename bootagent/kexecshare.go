@@ -19,22 +19,22 @@ import (
 )
 
 const (
-	uploadGap       = time.Second      // within which a node that has the kernel comes for the initramfs
-	maxUploadDelay  = 30 * time.Second // of a kexec, by nodes that fetch from this one
-	keepBootFiles   = time.Hour        // after the kexec, and after the last upload
+	uploadGap       = time.Second      // a node that has the kernel asks for the initramfs within this time
+	maxUploadDelay  = 30 * time.Second // uploads to other nodes delay a kexec by at most this time
+	keepBootFiles   = time.Hour        // the files are freed this long after the kexec or the last upload
 	bootFilesMemory = 20               // the next boot gets the files if that many times their size is available
-	carriedPrefix   = "kexec-"         // of their names in the root of the initramfs
+	carriedPrefix   = "kexec-"         // their names in the root of the initramfs begin with this
 )
 
 // minKexecUpload is the lowest upload limit, in bytes per second, with which a node sends the files. Up to a dozen
 // nodes fetch them from it at once, and others wait for those.
 const minKexecUpload = 50e6
 
-// bootFileNames returns the names of kexec.files.
+// bootFileNames returns the names of kexecFiles.files.
 func bootFileNames() []string { return []string{"kernel", "initramfs"} }
 
 // open is seeder.Config.OpenFile.
-func (k *kexec) open(path string) (io.ReadCloser, int64) {
+func (k *kexecFiles) open(path string) (io.ReadCloser, int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, f := range k.files {
@@ -49,7 +49,7 @@ func (k *kexec) open(path string) (io.ReadCloser, int64) {
 // An upload is a file on its way to another node.
 type upload struct {
 	io.Reader
-	from *kexec
+	from *kexecFiles
 }
 
 // Close implements io.Closer.
@@ -62,14 +62,14 @@ func (u upload) Close() error {
 }
 
 // isIdle reports whether no node has fetched a file for some time.
-func (k *kexec) isIdle(d time.Duration) bool {
+func (k *kexecFiles) isIdle(d time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.uploads == 0 && time.Since(k.lastUsed) >= d
 }
 
 // awaitUploads returns once a time has come and no node fetches from this one, or after maxUploadDelay.
-func (k *kexec) awaitUploads(ctx context.Context, until time.Time) {
+func (k *kexecFiles) awaitUploads(ctx context.Context, until time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, maxUploadDelay)
 	defer cancel()
 	for (time.Now().Before(until) || !k.isIdle(uploadGap)) && retry.Sleep(ctx, uploadGap/10) == nil {
@@ -78,7 +78,7 @@ func (k *kexec) awaitUploads(ctx context.Context, until time.Time) {
 
 // extendInitramfs returns the initramfs, followed by a cpio archive with the kernel and that initramfs. The format is
 // that of Linux's Documentation/driver-api/early-userspace/buffer-format.rst.
-func (k *kexec) extendInitramfs(files []*bootFile) (*os.File, error) {
+func (k *kexecFiles) extendInitramfs(files []*bootFile) (*os.File, error) {
 	needed := bootFilesMemory * (files[0].Size + files[1].Size)
 	if _, available, err := k.memory(); err != nil || available < needed {
 		return nil, errors.Join(fmt.Errorf("less than %d MiB of RAM are available", needed>>20), err)
@@ -109,7 +109,7 @@ func cpioHeader(name string, size int64) string {
 
 // adopt takes the files that the boot before has put into the initramfs, whose root is dir. It computes their digests,
 // since the kernel leaves a part of a file if it runs out of memory.
-func (k *kexec) adopt(dir string) {
+func (k *kexecFiles) adopt(dir string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, name := range bootFileNames() {
@@ -144,7 +144,7 @@ func moveToRAM(name string) (*bootFile, error) {
 	return f, err
 }
 
-func (k *kexec) addTo(r *fleet.Report) {
+func (k *kexecFiles) addTo(r *fleet.Report) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.adopted && k.seeding.canSend(minKexecUpload) && !k.seeding.isRebooting() {
@@ -153,7 +153,7 @@ func (k *kexec) addTo(r *fleet.Report) {
 }
 
 // run frees the adopted files once no node needs them, the settings have ended seeding, or ctx ends.
-func (k *kexec) run(ctx context.Context) {
+func (k *kexecFiles) run(ctx context.Context) {
 	for !k.isIdle(keepBootFiles) && !k.seeding.pausedBySettings().ended && retry.Sleep(ctx, time.Minute) == nil {
 	}
 	k.mu.Lock()
@@ -164,14 +164,14 @@ func (k *kexec) run(ctx context.Context) {
 }
 
 // drop frees the files.
-func (k *kexec) drop() {
+func (k *kexecFiles) drop() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.closeFiles()
 }
 
 // closeFiles frees the files, and so ends their uploads. The caller holds k.mu.
-func (k *kexec) closeFiles() {
+func (k *kexecFiles) closeFiles() {
 	for _, f := range k.files {
 		_ = f.file.Close() // nobody needs it again
 	}
