@@ -182,7 +182,7 @@ func (o Object) Check() error {
 func (o Object) Values() iter.Seq2[string, string] {
 	switch {
 	case o.Node != nil:
-		return o.Node.Values()
+		return nodeFields.values(o.Node) // without a copy of the node
 	case o.Profile != nil:
 		return o.Profile.Values()
 	case o.Network != nil:

@@ -99,7 +99,8 @@ func formatValue(v reflect.Value, lines bool) (string, []string) {
 	return strings.Join(items, " "), items
 }
 
-// values yields the paths of the fields that are set in v, a struct with these fields, and their values as text.
+// values yields the paths of the fields that are set in v, and their values as text. v is a struct with these fields,
+// or a pointer to one.
 func (fields structFields) values(v any) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		more := true
@@ -107,7 +108,7 @@ func (fields structFields) values(v any) iter.Seq2[string, string] {
 		if s, ok := v.(interface{ zeros() []string }); ok {
 			zeros = s.zeros()
 		}
-		fields.visit(reflect.ValueOf(v), "", zeros, func(_ *Field, path, value string, _ []string) {
+		fields.visit(reflect.Indirect(reflect.ValueOf(v)), "", zeros, func(_ *Field, path, value string, _ []string) {
 			more = more && yield(path, value)
 		})
 	}

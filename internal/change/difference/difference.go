@@ -219,6 +219,7 @@ func (c *Comparer) Differences(refs []fleet.Ref) []Difference {
 		return cmp.Or(slices.Index(Kinds, a.Kind)-slices.Index(Kinds, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
 	out := []Difference{}
+	var old, next fleet.Node // on the heap, once
 	for _, r := range refs {
 		before, existed := object(c.Before, r)
 		after, exists := object(c.After, r)
@@ -232,7 +233,7 @@ func (c *Comparer) Differences(refs []fleet.Ref) []Difference {
 			d.Action = "delete"
 		default:
 			if r.Kind == fleet.ObjectNode && existed {
-				old, next := *before.(fleet.Object).Node, *after.(fleet.Object).Node
+				old, next = *before.(fleet.Object).Node, *after.(fleet.Object).Node
 				if slices.Equal(old.Zeros, next.Zeros) { // otherwise equal parts can differ as text
 					unsetEqualParts(&old, &next)
 				}
