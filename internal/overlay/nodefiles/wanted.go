@@ -238,7 +238,8 @@ func (o *Cache) stale(state fleet.State) (newest *overlay.Site, some []overlay.N
 	}
 	var all []candidate
 	for name, n := range o.nodes {
-		if _, exists := state.Node(name); !exists || now.Sub(n.asked) > fleet.SilentAfter {
+		_, exists := state.Object(fleet.Ref{Kind: fleet.ObjectNode, Name: name}) // State.Node would copy the node
+		if !exists || now.Sub(n.asked) > fleet.SilentAfter {
 			delete(o.nodes, name) // it is gone, or reports to another controller
 			continue
 		}
