@@ -160,6 +160,15 @@ func (c *Client) prefer(address string) {
 	}
 }
 
+// postpone moves a controller to the end of the order.
+func (c *Client) postpone(address string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.Index(c.addresses, address); i >= 0 {
+		c.addresses = append(slices.Delete(c.addresses, i, i+1), address)
+	}
+}
+
 // Close closes idle connections. Requests under way go on.
 func (c *Client) Close() {
 	c.mu.Lock()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/test/fakes/memnet"
 )
 
@@ -112,6 +114,65 @@ func testFailover(t *testing.T, path string, fail func(*head), delay time.Durati
 	if s.Addresses()[0] != "head2:7600" {
 		t.Errorf("the controller that failed is still the first: %v", s.Addresses())
 	}
+}
+
+func TestALargeAnswerIsRequestedAgainOnlyIfItStalls(t *testing.T) {
+	const parts = 60
+	for name, c := range map[string]struct {
+		gap       time.Duration // after each part that the first controller sends
+		sent      int           // it hangs after so many parts
+		wantOther int32         // requests to the second controller
+		within    time.Duration
+	}{
+		"it takes longer than answerTimeout": {stagger / 2, parts, 0, parts * stagger / 2},
+		"it stops halfway":                   {stagger / 2, parts / 2, 1, parts*stagger/4 + 2*stagger},
+		"only its header arrives":            {0, 0, 1, stagger},
+		"it crawls":                          {5 * stagger, parts, 1, 2 * stagger},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLab(t)
+				first, second, begin := l.slowHead(parts, c.sent, c.gap), l.head(echo), time.Now()
+				err := l.clientOf(first, second).Call(t.Context(), Request{Path: "/"}, &struct{}{})
+				if took := time.Since(begin); err != nil || took > c.within || second.calls.Load() != c.wantOther {
+					t.Errorf("got %v after %s, and %d requests to the second controller; want %d within %s",
+						err, took, second.calls.Load(), c.wantOther, c.within)
+				}
+			})
+		})
+	}
+}
+
+func TestAControllerThatSendsTooSlowlyForADeadlineIsAskedLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t)
+		c := l.clientOf(l.slowHead(60, 60, stagger/2), l.slowHead(60, 60, stagger/10))
+		for _, want := range []error{context.DeadlineExceeded, nil} {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*stagger+stagger/4)
+			if err := c.Call(ctx, Request{Path: "/"}, &struct{}{}); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			cancel()
+		}
+	})
+}
+
+// slowHead answers with an empty object and some parts of progressBytes. It hangs if sent is less than parts.
+func (l *lab) slowHead(parts, sent int, gap time.Duration) *head {
+	h := &head{Listener: memnet.Listen(l.T)}
+	l.Serve(h, l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, "{}")
+		for range sent {
+			_, _ = w.Write(bytes.Repeat([]byte(" "), progressBytes))
+			_ = http.NewResponseController(w).Flush()
+			_ = retry.Sleep(r.Context(), gap)
+		}
+		if sent < parts {
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}
+	})
+	return h
 }
 
 func TestChangeWithADeadline(t *testing.T) {

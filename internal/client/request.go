@@ -38,6 +38,7 @@ const (
 	retryTimeout  = 30 * time.Second // for busy controllers, and to learn the outcome of a change
 	maxRetryAfter = 5 * time.Second  // that a busy controller can ask for
 	maxAnswer     = 256 << 20        // bytes: 10,000 nodes are 4 MB
+	progressBytes = 64 << 10         // each part of an answer of this size shows that its controller is not silent
 )
 
 var retryBackoff = retry.Backoff{Base: 200 * time.Millisecond, Max: 2 * time.Second}
@@ -153,7 +154,8 @@ func uncertainError(ctx context.Context, err error) error {
 }
 
 // round asks each controller once at most: the next one when one fails, or is slow while r may be repeated. It
-// sets working when a controller reports progress: that one is not slow, and the others would do the same work.
+// sets working when a controller reports progress: that one is not slow, and the others would do the same work. Nor is
+// one slow whose answer keeps arriving, since a second answer would have to share the link with it.
 func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*http.Response, []failure) {
 	addresses := c.Addresses()
 	if r.Sorted {
@@ -172,6 +174,7 @@ func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*h
 	results := make(chan result, len(addresses))
 	cancels := map[string]context.CancelCauseFunc{}
 	asked := 0
+	var receiving atomic.Bool // a part of an answer has arrived since the timer slow has last fired
 	ask := func() {
 		if asked == len(addresses) {
 			return
@@ -196,6 +199,15 @@ func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*h
 				},
 			})
 			resp, outcome, err := c.attempt(traced, cancel, address, r)
+			if err == nil && r.MaxAnswer > 0 {
+				outcome, err = unknown, readAll(resp, r.MaxAnswer, func() {
+					receiving.Store(true)
+					silent.Reset(answerTimeout)
+				})
+				if err != nil && address == addresses[0] && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+					c.postpone(address) // another one may send faster
+				}
+			}
 			results <- result{resp, failure{address, outcome, err}}
 		}()
 	}
@@ -215,7 +227,9 @@ func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*h
 		select {
 		case <-slow.C:
 			if r.repeatable() && !working.Load() {
-				ask()
+				if !receiving.Swap(false) {
+					ask()
+				}
 				slow.Reset(c.stagger(ctx, len(addresses)-asked+1))
 			}
 		case a := <-results:
@@ -287,8 +301,7 @@ func (f failure) reason() string { return strings.ReplaceAll(f.err.Error(), f.ad
 // ErrSilent is the cause when a controller takes too long to answer, or to go on with its answer.
 var ErrSilent = errors.New("it is silent")
 
-// attempt asks one controller. Its answer is a success, and is read to its end if r.MaxAnswer is set. Closing the answer
-// calls cancel, which cancels ctx.
+// attempt asks one controller. Its answer is a success. Closing the answer calls cancel, which cancels ctx.
 func (c *Client) attempt(ctx context.Context, cancel context.CancelCauseFunc, address string, r Request) (*http.Response, outcome, error) {
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
@@ -312,11 +325,6 @@ func (c *Client) attempt(ctx context.Context, cancel context.CancelCauseFunc, ad
 	if resp.StatusCode/100 != 2 {
 		err := decodeError(resp, address)
 		return nil, outcomeOf(err), err
-	}
-	if r.MaxAnswer > 0 {
-		if err := readAll(resp, r.MaxAnswer); err != nil {
-			return nil, unknown, err
-		}
 	}
 	return resp, refused, nil
 }
@@ -418,15 +426,22 @@ func outcomeOf(err error) outcome {
 // Temporary reports whether another controller, or the same one later, may answer what failed with err.
 func Temporary(err error) bool { return outcomeOf(err) != refused }
 
-// readAll replaces the body of an answer by its bytes: a change whose answer breaks off has an unknown outcome.
-func readAll(resp *http.Response, limit int64) error {
-	defer func(b io.Closer) { _ = b.Close() }(resp.Body)
-	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
-	if err == nil && int64(len(b)) > limit {
-		err = fmt.Errorf("answer of more than %d bytes from %s", limit, resp.Request.URL.Host)
+// readAll replaces the body of an answer by its bytes: a change whose answer breaks off has an unknown outcome. It
+// calls progress after each progressBytes.
+func readAll(resp *http.Response, limit int64, progress func()) error {
+	all, from := bufferedBody{new(bytes.Buffer)}, resp.Body
+	defer func() { _ = from.Close() }()
+	resp.Body = all
+	for {
+		n, err := all.ReadFrom(io.LimitReader(from, progressBytes))
+		if int64(all.Len()) > limit {
+			return fmt.Errorf("answer of more than %d bytes from %s", limit, resp.Request.URL.Host)
+		}
+		if err != nil || n < progressBytes {
+			return err
+		}
+		progress()
 	}
-	resp.Body = bufferedBody{bytes.NewBuffer(b)}
-	return err
 }
 
 // A bufferedBody is that of an answer that was read completely.
