@@ -142,6 +142,9 @@ func (b *bundle) collect(ctx context.Context) (files []redact.File, err error) {
 	if err != nil {
 		b.note("the cluster's state", err)
 		b.missing = append(b.missing, "without a controller, only text that has the form of a secret can be removed")
+		if b.pprof.Duration > 0 {
+			b.note("the profiles of the controllers", errors.New("this one does not answer; ask another with --server"))
+		}
 		return redact.Files(ctx, b.withNotes(), nil)
 	}
 	b.addJSON("status.json", status)

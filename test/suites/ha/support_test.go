@@ -263,6 +263,7 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 		"host/doctor.json": `"findings"`,
 		"missing.txt":      "no controller is running",
 	})
+	wantFiles(t, heads[2].bundle(t, "--pprof", "1s"), map[string]string{"missing.txt": "ask another with --server"})
 }
 
 // unpackProfiles fails unless the parser of go tool pprof reads the profiles of some controllers, and finds the names
