@@ -374,8 +374,8 @@ func probesUnsent(f Facts) []finding {
 	if unsent.Nodes == nil {
 		return nil
 	}
-	what := fmt.Sprintf("controller %s cannot send probes to %s, so it cannot tell whether they run: send to %s: %v",
-		f.Self.ID, nodestate.Names, unsent.To, unsent.Err)
+	what := fmt.Sprintf("controller %s cannot send probes to %s, so it cannot tell whether they run; "+
+		"one of its errors is: send to %s: %v", f.Self.ID, nodestate.Names, unsent.To, unsent.Err)
 	fix := fmt.Sprintf("on %s, check the route and its link (ip route get %s), the firewall's rules for outgoing UDP, "+
 		"and dmesg for a full neighbour table", f.Self.ID, unsent.To)
 	return report(f.Self.ID, what, fix).of(unsent.Nodes)

@@ -179,4 +179,5 @@ func (v NodeView) LivenessNote() string {
 
 // BlockedProbes explains Liveness.ProbesBlocked, after the subject of a sentence.
 const BlockedProbes = "cannot be probed, so a death would be noticed only after five minutes; " +
-	"check the node's address, and let UDP from the controllers reach its swarm port"
+	"unless a controller has the problem probes-unsent, check the node's address, " +
+	"and let UDP from the controllers reach its swarm port"
