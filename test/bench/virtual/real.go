@@ -136,9 +136,9 @@ func formatReal(rows []row, lab labRun) string {
 		"| across racks | the model is off by |\n|--:|---|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, r := range rows {
 		s := r.Scenario
-		fmt.Fprintf(&b, "| %s | %s | %s | %.2f s | **%.2f s** | %.2f | %d | %.0f %% | %+.0f %% |\n",
+		fmt.Fprintf(&b, "| %s | %s | %s | %.2f s | **%.2f s** | %.2f | %d | %.0f %% | %+d %% |\n",
 			count(s.Nodes), imageOf(s), linkOf(s), s.LinkTime().Seconds(), r.Real.Last, r.Real.OriginCopies,
-			r.Real.OriginPeers, 100*r.Real.CrossRack, 100*r.modelOff())
+			r.Real.OriginPeers, 100*r.Real.CrossRack, int(math.Round(100*r.modelOff())))
 	}
 	fmt.Fprintf(&b, "\nThe first row repeats a run of `make bench-swarm`, which took %.1f s with real processes and "+
 		"sockets.\n", lab.Makespan)
