@@ -24,7 +24,7 @@ import (
 //	applied   the test that observes its effect
 //	field     what is special: node-only, negatable, lines for a list of lines, or - for what is no setting
 //	values    the only valid words, separated by commas
-//	check     the rule for any other value: name, label, word, path, text, command, count or duration=LONGEST
+//	check     the rule for any other value: name, label, word, path, text, command, count, port or duration=LONGEST
 //	max       the most items of a list or map
 //	suggest   words that completion and the dashboard offer, if it has no tag "values"
 //	default   a value with the same effect as none, so that a change between the two needs no reboot

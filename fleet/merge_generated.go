@@ -58,6 +58,8 @@ func (s *Settings) mergeFields(over *Settings) {
 	s.Firmware = mergeMaps(s.Firmware, over.Firmware, laterText)
 	s.BIOS = mergeMaps(s.BIOS, over.BIOS, laterText)
 	override(&s.OnMismatch, over.OnMismatch)
+	override(&s.LocalBoot, over.LocalBoot)
+	override(&s.ReadyPort, over.ReadyPort)
 }
 
 func (i *Interface) mergeFields(over *Interface) {

@@ -8,7 +8,7 @@ import (
 // OverlayVersion is the newest version of the overlays that come with Samara, and of the rules by which a node's files
 // are put together. A new cluster starts with it. An existing one keeps its version until a SetOverlayVersion, so that
 // an upgrade alone changes no file of a node. docs/how-to/upgrading.md lists the differences.
-const OverlayVersion = 3
+const OverlayVersion = 4
 
 // kindOverlayVersion is the Operation.Kind of a SetOverlayVersion.
 const kindOverlayVersion = "overlay version"
@@ -34,7 +34,7 @@ func (c SetOverlayVersion) format() int { return overlayVersionFormat(c.Version)
 func (c Cluster) format() int { return overlayVersionFormat(c.OverlayVersion) }
 
 // overlayVersionFormat returns the format that brought an overlay version, or 0 if any that has the field will do.
-func overlayVersionFormat(version int) int { return map[int]int{3: 3}[version] }
+func overlayVersionFormat(version int) int { return map[int]int{3: 3, 4: 18}[version] }
 
 func (c SetOverlayVersion) apply(s State, _ entryContext) (State, error) {
 	was := s.OverlayVersion()

@@ -40,6 +40,8 @@ func (f *structField) checkIn(parent reflect.Value) error {
 		err = f.checkString(what, v.String())
 	case f.rule == "count":
 		err = checkCount(int(v.Int()))
+	case f.rule == "port" && (v.Int() < 0 || v.Int() > 65535):
+		err = fmt.Errorf("%w %s %d: want a port from 1 to 65535", ErrInvalid, what, v.Int())
 	}
 	return inField(f.name, err)
 }

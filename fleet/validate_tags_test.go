@@ -24,9 +24,10 @@ func (fields structFields) flatten() map[string]structField {
 // A misspelled rule, or one on a type that it does not apply to, would accept every value.
 func TestRulesInTagsAreKnown(t *testing.T) {
 	textRule := regexp.MustCompile(`^(name|label|word|path|text|command|duration=[1-9][0-9]*[smh])$`)
+	numberRule := regexp.MustCompile(`^(count|port)$`)
 	for path, f := range settingFields.flatten() {
 		isText := f.Kind == KindList || f.Kind == KindText && !f.Secret && !strings.HasSuffix(path, "*")
-		isKnown := isText && textRule.MatchString(f.rule) || f.Kind == KindNumber && f.rule == "count"
+		isKnown := isText && textRule.MatchString(f.rule) || f.Kind == KindNumber && numberRule.MatchString(f.rule)
 		if f.rule != "" && !isKnown {
 			t.Errorf("%s: check:%q is no rule for its type; see Field", path, f.rule)
 		}

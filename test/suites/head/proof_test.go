@@ -93,7 +93,7 @@ func TestChangesAreProved(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.prints(t, "not confirmed", upgrade...)
-	h.prints(t, "overlay_version 1 -> 3", append(upgrade, "--yes")...)
+	h.prints(t, "overlay_version 1 -> 4", append(upgrade, "--yes")...)
 	h.prints(t, "nothing to change", upgrade...)
 	h.samara(t, "profile", "set", "default", "--system-overlays", "site,munge")
 	h.prints(t, "store1", "overlay", "render", "n1", "/etc/hosts")

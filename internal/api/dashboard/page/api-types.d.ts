@@ -694,6 +694,7 @@ declare namespace Api {
     kernel_version?: string;
     kexec?: boolean;
     legacy_soft_reboot?: boolean;
+    local_boot?: boolean;
     maintenance?: Maintenance;
     managed?: Record<string, ManagedField>;
     max_down?: string;
@@ -711,6 +712,7 @@ declare namespace Api {
     rack?: string;
     rack_max_starting?: number;
     raid?: RAID[];
+    ready_port?: number;
     reboot_pending?: string[];
     repair?: boolean;
     resources?: Record<string, unknown>;
@@ -999,6 +1001,7 @@ declare namespace Api {
     kernel_version?: string;
     kexec?: boolean;
     legacy_soft_reboot?: boolean;
+    local_boot?: boolean;
     managed?: Record<string, ManagedField>;
     max_down?: string;
     name: string;
@@ -1011,6 +1014,7 @@ declare namespace Api {
     rack?: string;
     rack_max_starting?: number;
     raid?: RAID[];
+    ready_port?: number;
     repair?: boolean;
     resources?: Record<string, unknown>;
     revision?: number;
