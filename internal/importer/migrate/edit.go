@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/config/netif"
 )
 
 // A System is a boot system that sites move from.
@@ -121,6 +122,7 @@ func (e *Editor) Finish() (fleet.Edit, []Finding) {
 		edit.Puts = append(edit.Puts, fleet.Object{Node: e.Nodes[name]})
 		n, _ := resolve(name)
 		e.noteStored(fleet.Object{Node: e.Nodes[name]}, n.Settings)
+		e.noteBoot(n)
 	}
 	if settings, isChanged := e.settings(); isChanged {
 		edit.Puts = append(edit.Puts, fleet.Object{Cluster: &settings})
@@ -230,8 +232,25 @@ func (e *Editor) noteStored(o fleet.Object, all fleet.Settings) {
 		}
 		e.Note(outcome, e.PositionOf(o.Ref(), path), o.Ref(), part, value)
 	}
-	if e.State.DisksEnabled() {
+	if e.State.DisksEnabled() && !BootsOwnDisk(all) {
 		e.noteDisks(o)
+	}
+}
+
+// LocalBoot is the setting of a node that boots the system on its own disk.
+const LocalBoot = "local_boot"
+
+// BootsOwnDisk reports whether settings have LocalBoot.
+func BootsOwnDisk(s fleet.Settings) bool { return s.LocalBoot != nil && *s.LocalBoot }
+
+// noteBoot notes a resolved node that boots no image, or that cannot boot.
+func (e *Editor) noteBoot(n fleet.Node) {
+	of := fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}
+	if BootsOwnDisk(n.Settings) {
+		e.Note(OwnDisk, Position{}, of, LocalBoot, "they keep the system on their own disks; "+
+			"images, overlays and disk settings do not apply to them")
+	} else if err := netif.CheckBootPort(e.State, n.Settings); err != nil {
+		e.Note(Unsupported, e.PositionOf(of, ""), of, "", err.Error())
 	}
 }
 

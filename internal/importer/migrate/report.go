@@ -17,6 +17,7 @@ type Outcome string
 
 // The outcomes, in the order of a report.
 const (
+	Unsupported Outcome = "not possible with Samara"
 	NotTaken    Outcome = "not taken over"
 	Kept        Outcome = "not updated, because it was changed here"
 	NotApplied  Outcome = fleet.NotApplied
@@ -24,12 +25,15 @@ const (
 	SwitchedOff Outcome = "stored, not applied until it is switched on"
 	OtherDHCP   Outcome = difference.OtherDHCP
 	OnDisks     Outcome = "applied to local disks at the next boot (see samara node disks NODES)"
+	OwnDisk     Outcome = "booted from their own disks"
 	Changed     Outcome = "changed"
 )
 
 // order returns the place of o in a report.
 func (o Outcome) order() int {
-	return slices.Index([]Outcome{NotTaken, Kept, NotApplied, SwitchedOff, OtherDHCP, DisksOff, OnDisks, Changed}, o)
+	return slices.Index([]Outcome{
+		Unsupported, NotTaken, Kept, NotApplied, SwitchedOff, OtherDHCP, DisksOff, OnDisks, OwnDisk, Changed,
+	}, o)
 }
 
 // A Finding is something that is not the same after an import, for all nodes and profiles of which the same is to be said.

@@ -123,12 +123,7 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 		}
 		e.locate(o.Ref(), n.Resources[name].Line, fleet.FieldPath(fleet.Field{Path: "resources.*"}, name))
 	}
-	if t := n.Ipxe; t.text == "dracut" {
-		e.Add(migrate.Changed, e.fileOf(o.Ref()), t.line, o.Ref(), "ipxe template", "dracut is not needed: "+
-			"every node boots in two stages, with Samara's initramfs")
-	} else if !isUnset(t.text) && t.text != "default" {
-		e.reject(o.Ref(), t.line, "ipxe template", fmt.Errorf("template %q: Samara writes boot scripts itself; set the kernel arguments that the template adds", t.text))
-	}
+	e.convertTemplate(o, n.Ipxe)
 	if t := n.Discoverable; t.isTrue() {
 		text := "nodes wait for unknown machines for a limited time; " +
 			"for those with an IP address and no MAC address: samara node discover NODES"

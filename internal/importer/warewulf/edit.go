@@ -16,6 +16,8 @@ type editor struct {
 	nodeOnly map[string][]setting // by profile: its fields that only nodes can have here
 	unset    []migrate.FieldRef   // fields that the Warewulf files set to nothing
 
+	bootSources map[[2]string]bootSource // by template and menu entry
+
 	hasFullNames bool // whether the name of some node had a domain
 }
 
@@ -34,13 +36,15 @@ func (s *Site) Edit(now fleet.State, edited migrate.Edited) (fleet.Edit, []migra
 // newEditor returns an editor with the profiles, nodes and networks of the site.
 func (s *Site) newEditor(now fleet.State, edited migrate.Edited) *editor {
 	system := migrate.System{Name: "Warewulf", Has: func(f fleet.Field) bool {
-		return f.Warewulf != "" || f.Path == aliasesField || f.Path == fullHostnameField
+		return f.Warewulf != "" || slices.Contains([]string{aliasesField, fullHostnameField, migrate.LocalBoot}, f.Path)
 	}}
 	nodes := slices.Collect(maps.Values(s.newNames[fleet.ObjectNode]))
 	e := &editor{
 		Site:     s,
 		Editor:   migrate.NewEditor(system, &s.report, now, edited, nodes),
 		nodeOnly: map[string][]setting{},
+
+		bootSources: map[[2]string]bootSource{},
 	}
 	for _, o := range s.Overlays { // whose files the caller adds
 		if _, exists := now.Overlay(o.Name); !exists {
@@ -64,8 +68,9 @@ func (s *Site) newEditor(now fleet.State, edited migrate.Edited) *editor {
 	e.addNetworks()
 	e.setDefaults()
 	e.excludeUnset()
-	for oldName := range s.conf.Nodes {
+	for oldName, from := range s.conf.Nodes {
 		n := e.Nodes[s.newNames[fleet.ObjectNode][oldName]]
+		e.keepBootSource(from, n)
 		e.joinBonds(oldName, n)
 		primary := e.keepPrimary(oldName, n)
 		e.addAliases(oldName, n, primary)
@@ -74,6 +79,9 @@ func (s *Site) newEditor(now fleet.State, edited migrate.Edited) *editor {
 	e.addServerNames()
 	e.describeServer()
 	e.PutProfiles() // with the lists that were moved since
+	for _, f := range s.fallbacks() {
+		e.keepFallback(f)
+	}
 	for _, n := range e.Nodes {
 		e.noteDefaultOverlays(n)
 	}

@@ -133,3 +133,23 @@ func (e *editor) setDefault(n *fleet.Node, s setting, names ...string) {
 func (e *editor) has(n *fleet.Node, path string) bool {
 	return migrate.HasField(fleet.Object{Node: n}, path) || e.ProfileWith(n, path) != ""
 }
+
+// inherited returns the value that counts for a node: its own, or that of the last of its profiles that has one.
+func (s *Site) inherited(n *node, of func(layer *node) value) (last value) {
+	for _, layer := range s.layersOf(n) {
+		if v := of(layer); !isUnset(v.text) {
+			last = v
+		}
+	}
+	return last
+}
+
+// tagOf returns the tag that counts for a node, or "".
+func (s *Site) tagOf(n *node, key string) (text string) {
+	for _, layer := range s.layersOf(n) {
+		if v, has := layer.Tags[key]; has && (v.text != "" || s.release >= 46) {
+			text = v.text
+		}
+	}
+	return text
+}

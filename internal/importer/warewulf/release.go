@@ -136,7 +136,7 @@ func (s *Site) addDefaults() error {
 	defaults.NetDevs, defaults.Profiles, defaults.Resources = nil, nil, nil
 	text := "what templates read of the Warewulf server"
 	if s.release < 46 {
-		defaults.Resources, text = s.server.mounts(), "what this release of Warewulf gives nodes by default"
+		defaults.Resources, text = s.mounts(), "what this release of Warewulf gives nodes by default"
 	}
 	for _, n := range s.conf.Nodes {
 		if len(n.Profiles) == 0 && s.conf.Profiles["default"] != nil && s.release < 46 {
@@ -175,14 +175,19 @@ func noteUnreadDefaults(d *decoder, defaults *node) {
 	}
 }
 
-// mounts returns the resource fstab with what nodes mount from the server in releases before 4.6.
-func (c warewulfConf) mounts() map[string]*yaml.Node {
+// mounts returns the resource fstab with what nodes mount from the server in releases before 4.6. These name the server
+// by its address, so a site's hosts file need not have it.
+func (s *Site) mounts() map[string]*yaml.Node {
+	c, server := s.server, serverAlias
 	if c.NFS.Enabled.isFalse() {
 		return nil
 	}
+	if s.ipv4.address.IsValid() {
+		server = s.ipv4.address.String()
+	}
 	var fstab []map[string]string
 	mount := func(path, options string) {
-		line := map[string]string{"spec": serverAlias + ":" + path, "file": path, "vfstype": "nfs"}
+		line := map[string]string{"spec": server + ":" + path, "file": path, "vfstype": "nfs"}
 		if options != "" {
 			line["mntops"] = options
 		}

@@ -94,13 +94,26 @@ func isDefault(name string) bool {
 	return slices.Contains(fleet.DefaultSystemOverlays[:], name) || slices.Contains(fleet.DefaultRuntimeOverlays[:], name)
 }
 
+// listedOverlays returns the items in the lists of overlays that count for a node, and the node or profile with each.
+func (e *editor) listedOverlays(n *fleet.Node) map[string]fleet.Object {
+	listed := map[string]fleet.Object{}
+	add := func(o fleet.Object, s fleet.Settings) {
+		for _, name := range slices.Concat(s.SystemOverlays, s.RuntimeOverlays) {
+			listed[name] = o
+		}
+	}
+	for _, name := range e.State.ProfileOrder(n.Profiles) {
+		if p := e.Profiles[name]; p != nil {
+			add(fleet.Object{Profile: p}, p.Settings)
+		}
+	}
+	add(fleet.Object{Node: n}, n.Settings)
+	return listed
+}
+
 // noteDefaultOverlays notes the default overlays of Samara whose counterparts a node does not have in Warewulf.
 func (e *editor) noteDefaultOverlays(n *fleet.Node) {
-	listed := slices.Concat(n.SystemOverlays, n.RuntimeOverlays)
-	for _, name := range e.State.ProfileOrder(n.Profiles) {
-		p, _ := e.State.Profile(name)
-		listed = slices.Concat(listed, p.SystemOverlays, p.RuntimeOverlays)
-	}
+	listed := slices.Collect(maps.Keys(e.listedOverlays(n)))
 	var flags string
 	for _, name := range slices.Sorted(maps.Keys(stockParts)) {
 		switch {

@@ -121,7 +121,7 @@ func (v *view) note(o migrate.Outcome, at migrate.Position, field, text string) 
 
 // bootAttributes are those by which xCAT boots a node, or records its state. None needs a replacement.
 var bootAttributes = setOf(strings.Fields(`
-	status statustime appstatus appstatustime updatestatus updatestatustime currstate currchain hidden primarysn
+	status statustime appstatus appstatustime updatestatus updatestatustime currchain hidden primarysn
 	kernel initrd kcmdline dhcpstatements netboot tftpserver tftpdir nfsserver nfsdir monserver xcatmaster servicenode
 	getmac discoverynics ondiscover nodetype hwtype supportedarchs os profile cons conserver consoleondemand
 	cputype cpucount memory disksize uuid nicsadapter`))

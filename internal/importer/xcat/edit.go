@@ -94,7 +94,7 @@ func (e *editor) has(f fleet.Field) bool {
 	always := []string{
 		"profiles", "kernel_args", "primary_network", "bmc.address", "interfaces.*.mac", "interfaces.*.ip",
 		"interfaces.*.ip6", "interfaces.*.aliases", "interfaces.*.device", "interfaces.*.type", "interfaces.*.onboot",
-		"interfaces.*.tags.*", "full_hostname",
+		"interfaces.*.tags.*", "full_hostname", migrate.LocalBoot,
 	}
 	return e.converted[f.Path] || e.site.isComplete && slices.Contains(always, f.Path)
 }

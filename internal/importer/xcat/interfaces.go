@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 )
 
@@ -346,6 +347,11 @@ func (n *nodeInterfaces) convertMACs(boot fleet.MAC) {
 	list := n.get("mac")
 	for item := range strings.FieldsSeq(strings.ReplaceAll(list.text, "|", " ")) {
 		text, name, _ := strings.Cut(item, "!")
+		if netif.IsInfiniBandAddress(text) && name == "" && !strings.Contains(list.text, "|") {
+			n.set(bootInterface, "type", value{"infiniband", list.at})
+			n.set(bootInterface, "tags.hwaddr", value{text, list.at})
+			continue
+		}
 		mac, err := fleet.ParseMAC(text)
 		if err != nil {
 			n.Reject(list.at, n.of, "mac", err)

@@ -144,7 +144,7 @@ func (v *view) convertServers() {
 	if named := firstSet(v.get("xcatmaster"), v.get("servicenode")); named.text != "" && !v.serviceNode().IsValid() {
 		v.note(migrate.NotTaken, named.at, masterKeyword, "no file has the address of "+named.text+"; "+addHostsFile)
 	}
-	if list := firstSet(v.site.settings.attrs["ntpservers"], on.attrs["ntpservers"]); list.text != "" {
+	if list := v.timeServers(on); list.text != "" {
 		names := v.servers(list, "ntpservers", master)
 		v.set("tags.ntp_servers", value{strings.Join(names, ","), list.at})
 		for _, name := range names {
@@ -167,6 +167,19 @@ func (v *view) convertServers() {
 		}
 		v.noteIfMaster(list.at, "nameservers", master, master)
 	}
+}
+
+// timeServers returns those of a node in a network. Without any, the postscript setupntp takes the node's server.
+func (v *view) timeServers(on *network) value {
+	list := firstSet(v.site.settings.attrs["ntpservers"], on.attrs["ntpservers"])
+	for _, o := range append(slices.Clone(v.layers), cmp.Or(v.site.defaultScripts, &object{})) {
+		for _, scripts := range []value{o.attrs["postscripts"], o.attrs["postbootscripts"]} {
+			if slices.Contains(splitList(scripts.text), "setupntp") {
+				return firstSet(list, value{masterKeyword, scripts.at})
+			}
+		}
+	}
+	return list
 }
 
 // firstSet returns a, or b if a is empty.

@@ -32,6 +32,7 @@ type Site struct {
 	nodes, groups, networks, images objects
 	passwords                       objects              // the table passwd, by key
 	settings                        *object              // the table site
+	defaultScripts                  *object              // the row xcatdefaults of the table postscripts, or nil
 	server                          value                // the host name of the management node
 	hosts                           []host               // of a hosts file
 	ranges                          map[string][]*object // by node: definitions for a node range that has it

@@ -27,7 +27,7 @@ func (v *view) convertSettings() {
 	if arch := v.get("arch"); arch.text != "" {
 		name, ok := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[arch.text]
 		if v.set("arch", value{name, arch.at}); !ok {
-			v.note(migrate.NotTaken, arch.at, "arch", "Samara boots x86_64 and aarch64, and not "+arch.text)
+			v.note(migrate.Unsupported, arch.at, "arch", "Samara boots x86_64 and aarch64, and not "+arch.text)
 		}
 	}
 	if logs := v.get("consoleenabled"); logs.text == "1" {
@@ -35,6 +35,13 @@ func (v *view) convertSettings() {
 	}
 	v.convertBMC()
 	v.convertKernelArgs(v.convertImage())
+	// nodeset records there what the node boots next. After an installation, that is its disk.
+	switch state := v.get("currstate"); strings.Split(state.text, " ")[0] {
+	case "boot", "install", "sysclone":
+		v.set(migrate.LocalBoot, value{"true", state.at})
+	case "iscsiboot":
+		v.note(migrate.Unsupported, state.at, "currstate", "Samara does not boot nodes from iSCSI")
+	}
 	if v.of.Kind == fleet.ObjectNode {
 		comment := v.expanded("usercomment", v.take(v.layers[0], "usercomment")) // which is not inherited
 		v.set("comment", value{strings.Join(strings.Fields(comment.text), " "), comment.at})
@@ -195,11 +202,10 @@ func (v *view) convertImage() *object {
 	}
 	switch {
 	case kind == "install" || kind == "sysclone":
-		v.note(migrate.NotTaken, method.at, "provmethod", name+" installs a system on a disk, and Samara boots images; "+
-			"give the nodes one before they move: samara node set NODES --image IMAGE")
+		v.set(migrate.LocalBoot, value{"true", method.at})
 		return &object{}
 	case kind == "statelite" || method.text == "statelite":
-		v.note(migrate.Changed, method.at, "provmethod", "statelite becomes stateless: no file outlasts a reboot")
+		v.note(migrate.Unsupported, method.at, "provmethod", "statelite becomes stateless: no file outlasts a reboot")
 	}
 	if _, ok := v.images[name]; !ok {
 		v.addImage(name, cmp.Or(v.take(image, "rootimgdir").text, dir), cmp.Or(image.at, method.at))

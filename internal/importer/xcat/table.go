@@ -39,6 +39,7 @@ var tables = [...]table{
 		"port": "switchport", "vlan": "switchvlan", "interface": "switchinterface",
 	}},
 	{"bootparams", "node", "addkcmdline", nil},
+	{"chain", "node", "currstate", nil},
 	{"vpd", "node", "serial", nil},
 	{"postscripts", "node", "postscripts", nil},
 	{"nodegroup", "groupname", "grouptype", map[string]string{"comments": "usercomment"}},
@@ -172,6 +173,7 @@ func (r *reader) addPostscripts(o *object) {
 		r.rows.add(o)
 		return
 	}
+	r.defaultScripts = o
 	for _, name := range []string{"postscripts", "postbootscripts"} {
 		if o.attrs[name].text != "" {
 			r.skip(o.at, "xcatdefaults: "+name, "those of all nodes; "+noPostscripts)

@@ -120,6 +120,9 @@ func Node(ctx context.Context, state fleet.State, n fleet.Node, f Facts) (Explan
 				problem.ReachFix(network)))
 		}
 	}
+	if err := netif.CheckBootPort(state, n.Settings); err != nil {
+		e.Obstacles = append(e.Obstacles, err.Error())
+	}
 	if !e.Boots && len(e.Obstacles) == 0 {
 		flag := "--ip"
 		if cluster, _ := state.Cluster(); len(cluster.Controllers) > 0 {
