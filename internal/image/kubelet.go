@@ -69,6 +69,12 @@ func (c packedImage) kubeletWarnings(ctx context.Context, kernels []kernel) (war
 		warnings = append(warnings, "the configuration of k3s or RKE2 has a token that every node can read: "+
 			"remove it, and store it as the secret file /etc/rancher/token")
 	}
+	// The library of systemd has the text that systemctl --version prints.
+	if c.matches(ctx, `default-hierarchy=(legacy|hybrid)`, "lib/systemd/libsystemd-shared-*",
+		"usr/lib*/systemd/libsystemd-shared-*", "usr/lib/*/systemd/libsystemd-shared-*") {
+		warnings = append(warnings, "the image's systemd uses control groups v1, with which Kubernetes 1.35 and later "+
+			"does not start: give its nodes the kernel argument systemd.unified_cgroup_hierarchy=1")
+	}
 	if c.hasProgram("kubelet") {
 		warnings = append(warnings, c.runtimeWarnings(ctx)...)
 	}
@@ -110,6 +116,10 @@ func (c packedImage) runtimeWarnings(ctx context.Context) (warnings []string) {
 		{!c.hasFile([]string{"opt/cni/bin", "usr/lib/cni", "usr/libexec/cni"}, "loopback"),
 			"has no CNI plugins: install kubernetes-cni or containernetworking-plugins, " +
 				"unless the cluster's network brings them"},
+		{c.matches(ctx, `^[^#\n]*--rotate-server-certificates(=true)?(["'\s]|$)`, "etc/default/kubelet",
+			"etc/sysconfig/kubelet", "etc/systemd/system/kubelet.service.d/*.conf"),
+			"requests a serving certificate at each boot, which Kubernetes does not approve by itself: " +
+				"remove --rotate-server-certificates, unless the cluster has an approver"},
 	} {
 		if check.fails {
 			warnings = append(warnings, "the kubelet "+check.text)

@@ -31,6 +31,11 @@ func TestImportWarnsOfWhatAKubeletLacks(t *testing.T) {
 		return without(worker(append(more, tarFile{name: "./usr/local/bin/k3s", text: "program"})...), "bin/kubelet")
 	}
 	k3sUnit := tarFile{name: "./etc/systemd/system/k3s-agent.service", text: "[Service]\n"}
+	systemd := func(dir, hierarchy string) tarFile {
+		return tarFile{name: dir + "/systemd/libsystemd-shared-239.so", text: "\x00+KMOD default-hierarchy=" + hierarchy}
+	}
+	flags := func(dir, text string) []tarFile { return worker(tarFile{name: dir + "/kubelet", text: text}) }
+	const unified, serving = "systemd.unified_cgroup_hierarchy=1", "KUBELET_EXTRA_ARGS=--rotate-server-certificates"
 	for name, c := range map[string]struct {
 		files []tarFile
 		want  string
@@ -48,9 +53,15 @@ func TestImportWarnsOfWhatAKubeletLacks(t *testing.T) {
 			worker(tarFile{name: "./usr/lib/modules/" + testRelease + "/modules.builtin", text: "loop.ko\nveth.ko\n"}),
 			"lacks br_netfilter, nf_conntrack:",
 		},
-		"a machine that has joined": {worker(tarFile{name: "./etc/kubernetes/kubelet.conf", text: "key"}), "is a secret"},
-		"k3s":                       {without(k3s(k3sUnit), "containerd"), ""},
-		"k3s as a server":           {k3s(), "without the unit k3s-agent.service"},
+		"a machine that has joined":  {worker(tarFile{name: "./etc/kubernetes/kubelet.conf", text: "key"}), "is a secret"},
+		"k3s":                        {without(k3s(k3sUnit), "containerd"), ""},
+		"k3s as a server":            {k3s(), "without the unit k3s-agent.service"},
+		"control groups v1":          {worker(systemd("./usr/lib", "legacy")), unified},
+		"both hierarchies":           {worker(systemd("./usr/lib64", "hybrid")), unified},
+		"k3s with control groups v1": {k3s(k3sUnit, systemd("./usr/lib/x86_64-linux-gnu", "hybrid")), unified},
+		"control groups v2":          {worker(systemd("./usr/lib", "unified")), ""},
+		"a serving certificate":      {flags("./etc/sysconfig", serving+"\n"), "remove --rotate-server-certificates"},
+		"no serving certificate":     {flags("./etc/default", "# "+serving+"\n"+serving+"=false\n"), ""},
 		"k3s with its token": {
 			k3s(k3sUnit, tarFile{name: "./etc/systemd/system/k3s-agent.service.env", text: "K3S_TOKEN='x'\n"}), "has a token",
 		},
