@@ -87,6 +87,9 @@ func newKubernetesShow(a *app) *cobra.Command {
 			t.add(f.Name, f.Is)
 		}
 		t.add("state", cmp.Or(v.Failure, "answers"))
+		for _, w := range v.Warnings {
+			t.add("warning", w)
+		}
 		return result{data: v, text: t.String()}, err
 	})
 }

@@ -52,6 +52,9 @@ type KubernetesView struct {
 
 	// Failure is why the controller that has answered cannot work with it now.
 	Failure string `json:"failure,omitempty"`
+
+	// Warnings name the settings of that cluster which do not suit stateless nodes.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Fields returns the settings for people, each in Is.
@@ -76,6 +79,8 @@ func (h KubernetesHandler) kubernetes(ctx context.Context, r *Request, _ None) (
 	view := viewKubernetes(k)
 	if err := h.Kubernetes.Probe(ctx); err != nil {
 		view.Failure = err.Error()
+	} else {
+		view.Warnings = h.Kubernetes.Warnings(ctx)
 	}
 	return view, nil
 }

@@ -17,6 +17,7 @@ import (
 const kubernetesToken = "Zq0token-of-the-account"
 
 // startAPIServer returns the settings of an API server that accepts every request, and counts those with the token.
+// Its kubelets request serving certificates.
 func startAPIServer(t *testing.T) (KubernetesSettings, *atomic.Int32) {
 	t.Helper()
 	var requests atomic.Int32
@@ -24,7 +25,7 @@ func startAPIServer(t *testing.T) (KubernetesSettings, *atomic.Int32) {
 		if r.Header.Get("Authorization") == "Bearer "+kubernetesToken {
 			requests.Add(1)
 		}
-		_, _ = io.WriteString(w, "{}")
+		_, _ = io.WriteString(w, `{"data": {"kubelet": "serverTLSBootstrap: true"}}`)
 	}))
 	t.Cleanup(server.Close)
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
@@ -60,6 +61,19 @@ func TestNoAnswerHasTheTokenOfKubernetes(t *testing.T) {
 		}
 	}
 	ask(http.MethodDelete, "/v1/kubernetes", "")
+}
+
+func TestSettingAndShowingKubernetesWarnOfItsKubelets(t *testing.T) {
+	root := newRig(t).local(t)
+	settings, _ := startAPIServer(t)
+	change, err := SetKubernetes.Send(t.Context(), root, settings, ChangeOptions{})
+	if err != nil || !strings.Contains(strings.Join(change.Warnings, ""), "serverTLSBootstrap") {
+		t.Errorf("set: got %q, %v, want a warning of serverTLSBootstrap", change.Warnings, err)
+	}
+	view, err := GetKubernetes.Get(t.Context(), root)
+	if err != nil || !strings.Contains(strings.Join(view.Warnings, ""), "serverTLSBootstrap") {
+		t.Errorf("show: got %+v, %v, want a warning of serverTLSBootstrap", view, err)
+	}
 }
 
 func TestOnlyAnAdminMakesTheControllerAskKubernetes(t *testing.T) {

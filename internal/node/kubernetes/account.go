@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -132,17 +133,23 @@ func (c *Cluster) Configure(s Settings) (k fleet.Kubernetes, err error) {
 }
 
 // Check returns an error unless an API server accepts its token. The warnings name the rights that the account lacks,
-// and a token that has too many or will expire.
+// a token that has too many or will expire, and the settings of kubelets that do not suit stateless nodes.
 func (c *Cluster) Check(ctx context.Context, k fleet.Kubernetes) (warnings []string, err error) {
 	api, err := c.clientOf(k)
 	if err != nil {
 		return nil, err
 	}
 	defer api.close()
+	return api.check(ctx)
+}
+
+func (c *client) check(ctx context.Context) (warnings []string, _ error) {
 	lacks := map[bool][]string{} // by right.certificates
 	for _, r := range rights() {
 		for _, verb := range r.verbs {
-			if may, err := api.may(ctx, verb, r); err != nil {
+			if may, err := c.may(ctx, verb, r); errors.As(err, new(*busyError)) {
+				return nil, fmt.Errorf("%w: %w", fleet.ErrUnavailable, err)
+			} else if err != nil {
 				return nil, fmt.Errorf("%w settings: %w", fleet.ErrInvalid, err)
 			} else if !may {
 				lacks[r.certificates] = append(lacks[r.certificates], verb+" "+r.resource)
@@ -157,15 +164,15 @@ func (c *Cluster) Check(ctx context.Context, k fleet.Kubernetes) (warnings []str
 		warnings = append(warnings, "only nodes of k3s and RKE2 can join, since the account may not "+
 			strings.Join(missing, ", ")+"; for kubeadm, apply the output of samara kubernetes manifest with kubectl")
 	}
-	if may, _ := api.may(ctx, "list", right{resource: "secrets"}); may { // a failure only loses this warning
+	if may, _ := c.may(ctx, "list", right{resource: "secrets"}); may { // a failure only loses this warning
 		warnings = append(warnings, "the account may read all Secrets, which Samara does not need; "+
 			"use the account of samara kubernetes manifest")
 	}
-	if end := expiry(api.token); !end.IsZero() {
+	if end := expiry(c.token); !end.IsZero() {
 		warnings = append(warnings, "the token expires at "+end.Format(time.RFC3339)+", and no node can join or be "+
 			"drained after that; the token in the Secret of samara kubernetes manifest does not expire")
 	}
-	return warnings, nil
+	return append(warnings, c.kubeletWarnings(ctx)...), nil
 }
 
 // may asks the API server whether the account may use a verb on the objects of a right.

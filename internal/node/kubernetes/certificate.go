@@ -14,6 +14,8 @@ import (
 	"slices"
 	"time"
 
+	"go.yaml.in/yaml/v4"
+
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/kubetags"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -105,17 +107,47 @@ func (c *Cluster) obtain(ctx context.Context, name string, der []byte, to *fleet
 	case n.isControlPlane(): // an operator could otherwise read the secrets of its pods
 		return fmt.Errorf("the Node %s belongs to the control plane; give this node another name", name)
 	}
-	var config struct{ Data struct{ Kubelet string } }
-	err = api.get(ctx, "/api/v1/namespaces/kube-system/configmaps/"+kubeletConfig, &config)
-	if hasCode(err, http.StatusNotFound) || err == nil && config.Data.Kubelet == "" {
+	to.Config, err = api.kubeletConfig(ctx)
+	if hasCode(err, http.StatusNotFound) || err == nil && to.Config == "" {
 		return errors.New("the cluster lacks the ConfigMap kube-system/" + kubeletConfig + " of kubeadm; " +
 			"create it with a KubeletConfiguration under the key kubelet, or correct the tag kubernetes")
 	} else if err != nil {
 		return err
 	}
-	to.Config = config.Data.Kubelet
 	to.Certificate, err = sign(ctx, api, "samara-"+name, der)
 	return err
+}
+
+// kubeletConfig returns the cluster's KubeletConfiguration, in YAML or JSON.
+func (c *client) kubeletConfig(ctx context.Context) (string, error) {
+	var config struct{ Data struct{ Kubelet string } }
+	err := c.get(ctx, "/api/v1/namespaces/kube-system/configmaps/"+kubeletConfig, &config)
+	return config.Data.Kubelet, err
+}
+
+// Warnings returns the settings of the cluster's kubelets that do not suit stateless nodes.
+func (c *Cluster) Warnings(ctx context.Context) []string {
+	api, err := c.connect()
+	if err != nil { // Probe reports that
+		return nil
+	}
+	return api.kubeletWarnings(ctx)
+}
+
+// kubeletWarnings returns none if the configuration cannot be read. k3s and RKE2 have none, and Join reports the error
+// to the nodes of kubeadm.
+func (c *client) kubeletWarnings(ctx context.Context) []string {
+	var config struct {
+		ServerTLSBootstrap bool `yaml:"serverTLSBootstrap"`
+	}
+	text, err := c.kubeletConfig(ctx)
+	if err != nil || yaml.Unmarshal([]byte(text), &config) != nil || !config.ServerTLSBootstrap {
+		return nil
+	}
+	// Kubernetes itself approves only the requests for client certificates (pkg/controller/certificates/approver).
+	return []string{"the ConfigMap kube-system/" + kubeletConfig + " sets serverTLSBootstrap, so after each boot of a " +
+		"node, kubectl logs, exec and metrics fail until its new certificate request is approved; unless the cluster " +
+		"has an approver for the signer kubernetes.io/kubelet-serving, install one, or remove that setting"}
 }
 
 func (n node) isControlPlane() bool {

@@ -168,6 +168,33 @@ func TestJoinFollowsTheAnswersOfTheCluster(t *testing.T) {
 	}
 }
 
+func TestServingCertificatesThatNeedAnApprovalAreAWarning(t *testing.T) {
+	config := func(text string) []string { return []string{fmt.Sprintf(`200 {"data": {"kubelet": %q}}`, text)} }
+	for name, c := range map[string]struct {
+		answers []string
+		warns   bool
+	}{
+		"in YAML":          {config("kind: KubeletConfiguration\nserverTLSBootstrap: true\n"), true},
+		"in JSON":          {config(`{"serverTLSBootstrap":true}`), true},
+		"in YAML 1.1":      {config("serverTLSBootstrap: yes"), true},
+		"switched off":     {config("serverTLSBootstrap: false"), false},
+		"in a comment":     {config("rotateCertificates: true\n# serverTLSBootstrap: true"), false},
+		"no ConfigMap":     {nil, false},
+		"no right to read": {[]string{"403 closed"}, false},
+	} {
+		answers := script{getConfig: c.answers, postReview: {"201 {}"}}
+		play(t, name, answers, func(t *testing.T, cluster *Cluster, _ *scriptedAPI) {
+			if got := cluster.Warnings(t.Context()); strings.Contains(fmt.Sprint(got), "serverTLSBootstrap") != c.warns {
+				t.Errorf("got %q, want a warning: %t", got, c.warns)
+			}
+			got, err := cluster.client.check(t.Context())
+			if err != nil || strings.Contains(fmt.Sprint(got), "serverTLSBootstrap") != c.warns {
+				t.Errorf("the check of the account: got %q, %v, want a warning: %t", got, err, c.warns)
+			}
+		})
+	}
+}
+
 func TestNodeInMaintenanceJoinsOnlyIfItHasANodeToCordon(t *testing.T) {
 	for answer, want := range map[string]error{"200 {}": nil, "404 not found": fleet.ErrBusy} {
 		play(t, answer, signing(script{getN1: {answer}}), func(t *testing.T, c *Cluster, _ *scriptedAPI) {

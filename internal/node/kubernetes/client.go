@@ -14,24 +14,30 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 const (
 	dialTimeout    = 5 * time.Second
-	requestTimeout = 20 * time.Second
-	pageSize       = 500       // objects of a list in one answer, as kubectl asks for
-	maxAnswer      = 256 << 20 // bytes
-	maxMessage     = 400       // bytes of the API server's text in an error
+	requestTimeout = 20 * time.Second // for all attempts
+	maxAttempts    = 4                // of a request that finds the API server busy
+	pageSize       = 500              // objects of a list in one answer, as kubectl asks for
+	maxAnswer      = 256 << 20        // bytes
+	maxMessage     = 400              // bytes of the API server's text in an error
 
 	// fieldManager is Samara's name in the managedFields of an object, which record the last writer of each field.
 	fieldManager = "samara"
 )
+
+var busyBackoff = retry.Backoff{Base: 500 * time.Millisecond, Max: 2 * time.Second}
 
 // A client sends requests to one API server. Its errors have the fault, and after "; " the next step. They have no
 // local port and no time, so that a fault has the same text at each attempt.
@@ -98,10 +104,29 @@ func list[T any](ctx context.Context, c *client, path, selector string) (all []T
 }
 
 // call sends body as JSON, and decodes the answer. Either may be nil. A PATCH is a merge patch (RFC 7386). The error is
-// a *refusal if the API server has answered about the request itself.
+// a *refusal if the API server has answered about the request itself, and a *busyError if it has stayed busy.
+//
+// A request may have had its effect although it timed out in the API server. Repeating it does no harm, since each
+// write names the object that it creates or deletes, or the version of the one that it changes.
 func (c *client) call(ctx context.Context, method, path string, body, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	deadline, _ := ctx.Deadline()
+	for attempt := 1; ; attempt++ {
+		err := c.send(ctx, method, path, body, answer)
+		busy, isBusy := errors.AsType[*busyError](err)
+		if !isBusy || attempt == maxAttempts {
+			return err
+		}
+		delay := max(busy.retryAfter, busyBackoff.Delay(attempt-1))
+		if delay >= time.Until(deadline) || retry.Sleep(ctx, delay) != nil {
+			return err
+		}
+	}
+}
+
+// send makes one attempt of call.
+func (c *client) send(ctx context.Context, method, path string, body, answer any) error {
 	var encoded []byte
 	if body != nil {
 		encoded, _ = json.Marshal(body) // texts, numbers and maps of them always encode
@@ -127,7 +152,7 @@ func (c *client) call(ctx context.Context, method, path string, body, answer any
 	case err != nil:
 		return c.unreachable(err)
 	case response.StatusCode >= http.StatusMultipleChoices:
-		return c.failure(response.StatusCode, content)
+		return c.failure(response, content)
 	case json.Unmarshal(content, cmp.Or[any](answer, &struct{}{})) != nil:
 		return fmt.Errorf("%s does not answer as an API server of Kubernetes does; check its URL", c.server)
 	}
@@ -161,10 +186,12 @@ type refusal struct {
 	Kind    string
 	Code    int
 	Message string
-	Details struct {
-		Causes []struct{ Reason, Message string }
-	}
+	Details struct{ Causes []cause }
 }
+
+type cause struct{ Reason, Message string }
+
+func (c cause) isBudget() bool { return c.Reason == "DisruptionBudget" }
 
 func (r *refusal) Error() string {
 	advice := "check its URL, and see its log"
@@ -184,14 +211,55 @@ func (r *refusal) lacksRight() bool {
 	return r.Code == http.StatusForbidden && unauthorizedResource.MatchString(r.Message)
 }
 
+// isVerdict reports whether a disruption budget or an admission webhook has refused. These use the codes of a busy API
+// server too.
+func (r *refusal) isVerdict() bool {
+	return slices.ContainsFunc(r.Details.Causes, cause.isBudget) || strings.HasPrefix(r.Message, "admission webhook ")
+}
+
+// A busyError is an answer that says nothing about the request: the API server or its storage is overloaded, or is
+// restarting.
+type busyError struct {
+	server     string
+	code       int
+	message    string // of its Status, if it has one
+	retryAfter time.Duration
+}
+
+func (b *busyError) Error() string {
+	answer := strconv.Itoa(b.code)
+	if b.message != "" {
+		answer += " (" + cleaned(b.message) + ")"
+	}
+	return fmt.Sprintf("the API server %s is busy or restarting, and answers with the status %s; "+
+		"try again, and if that lasts, check the control plane and its load", b.server, answer)
+}
+
+var busyStorage = regexp.MustCompile(`etcdserver: (leader changed|no leader|request timed out|too many requests)`)
+
+// passes reports whether another attempt may get another answer. The API server's rate limiter answers 429 in plain
+// text, and a load balancer answers 502 to 504 while an API server restarts.
+func (b *busyError) passes() bool {
+	switch b.code {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return true
+	}
+	return b.code == http.StatusInternalServerError && (b.retryAfter > 0 || busyStorage.MatchString(b.message))
+}
+
 // failure returns the error for an answer that is no success.
-func (c *client) failure(code int, content []byte) error {
-	r := &refusal{server: c.server}
+func (c *client) failure(response *http.Response, content []byte) error {
+	code, r := response.StatusCode, &refusal{server: c.server}
+	isStatus := json.Unmarshal(content, r) == nil && r.Kind == "Status"
+	seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 16) // without it, the backoff decides
+	busy := &busyError{server: c.server, code: code, message: r.Message, retryAfter: time.Duration(seconds) * time.Second}
 	switch {
 	case code == http.StatusUnauthorized:
 		return fmt.Errorf("the API server %s does not accept the token, which is expired, deleted, or still in base64; "+
 			"give a new one to samara kubernetes set", c.server)
-	case json.Unmarshal(content, r) != nil || r.Kind != "Status": // as from a load balancer
+	case busy.passes() && !r.isVerdict():
+		return busy
+	case !isStatus: // as from a load balancer
 		return fmt.Errorf("the API server %s answers with the status %d; check its URL and the control plane",
 			c.server, code)
 	}

@@ -185,7 +185,7 @@ func (e *evictions) evict(ctx context.Context, p pod) (scheduler.Blocker, error)
 			"change or delete all but one", p)
 	}
 	for _, cause := range r.Details.Causes {
-		if cause.Reason == "DisruptionBudget" {
+		if cause.isBudget() {
 			b.Cause = cleaned(cause.Message) // this message names the budget
 			e.refused[p.budgetKey()] = b
 		}

@@ -103,11 +103,11 @@ func TestAnswerThatIsNoListIsNotTakenForAnEmptyOne(t *testing.T) {
 		code int
 		body string
 	}{
-		"answers with the status 502": {http.StatusBadGateway, "<html>"},
+		"answers with the status 500": {http.StatusInternalServerError, "<html>"},
 		"answers with the status 302": {http.StatusFound, ""},
 		"does not answer as an API":   {http.StatusOK, "<html>"},
 		"does not accept the token":   {http.StatusUnauthorized, `{"kind": "Status"}`},
-		"refuses: too many; check":    {http.StatusTooManyRequests, `{"kind": "Status", "message": "too\nmany"}`},
+		"refuses: too large; check":   {http.StatusBadRequest, `{"kind": "Status", "message": "too\nlarge"}`},
 		"kubernetes manifest":         {http.StatusForbidden, `{"kind": "Status", "message": "a cannot get resource b"}`},
 	} {
 		c := clusterOf(t, func(w http.ResponseWriter, _ *http.Request) {

@@ -17,7 +17,8 @@ import (
 )
 
 // A script is an API server with fixed answers, such as "200 {}", by method and path. It repeats the last answer to a
-// request, and has no object at other paths. A text that is no JSON is the message of a Status.
+// request, and has no object at other paths. A text that is no JSON is the message of a Status. The status
+// "429/5" has the header Retry-After with 5 seconds.
 type script map[string][]string
 
 // A scriptedAPI plays a script without a network, so that it works in virtual time.
@@ -44,8 +45,10 @@ func (s *scriptedAPI) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !strings.HasPrefix(text, "{") {
 		text = fmt.Sprintf(`{"kind": "Status", "message": %q}`, text)
 	}
+	status, seconds, _ := strings.Cut(status, "/")
 	code, err := strconv.Atoi(status)
-	return &http.Response{StatusCode: code, Body: io.NopCloser(strings.NewReader(text))}, err
+	header := http.Header{"Retry-After": {seconds}}
+	return &http.Response{StatusCode: code, Header: header, Body: io.NopCloser(strings.NewReader(text))}, err
 }
 
 // requests returns the requests with a method so far: their paths and their bodies.
