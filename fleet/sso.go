@@ -34,9 +34,10 @@ type SSOProvider struct {
 	GroupsClaim string        `json:"groups_claim"`
 	Life        time.Duration `json:"life_ns"` // how long a login lasts
 
-	// DeviceClientID is a client without a secret for samara login, for providers that allow the device flow only to
-	// such clients. If it is empty, ClientID is used.
+	// DeviceClientID is the client for samara login, and DeviceSealed is its secret, if it has one. It may have the same
+	// id as the usual client. If it is empty, ClientID is used, with Sealed.
 	DeviceClientID string `json:"device_client_id,omitempty"`
+	DeviceSealed   Secret `json:"device_sealed,omitempty" since:"18"`
 }
 
 // An SSOGroup gives a grant to the members of a group of the provider.
@@ -110,7 +111,7 @@ func (p SSOProvider) check() error {
 	switch {
 	case p.Issuer == "" || p.ClientID == "" || p.NameClaim == "" || p.GroupsClaim == "" || p.Life <= 0:
 		return fmt.Errorf("%w single sign-on: want an issuer, a client id, both claims and a lifetime", ErrInvalid)
-	case max(len(p.Sealed), len(p.CA)) > maxSSOPayload:
+	case max(len(p.Sealed), len(p.DeviceSealed), len(p.CA)) > maxSSOPayload:
 		return fmt.Errorf("%w single sign-on: the secret and the CA may have %d bytes each", ErrInvalid, maxSSOPayload)
 	}
 	scopes := strings.Join(p.Scopes, " ")

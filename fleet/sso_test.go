@@ -13,6 +13,8 @@ func TestSingleSignOn(t *testing.T) {
 	}
 	grant := func(group string, role UserRole) Command { return MapSSOGroup{group, Grant{Role: role}} }
 	a, staff := set("a", "x"), grant("staff", UserViewer)
+	tooLong := a.(SetSSO)
+	tooLong.Provider.DeviceSealed = make(Secret, maxSSOPayload+1)
 	tooMany := []Command{a}
 	for i := range MaxSSOGroups + 1 {
 		tooMany = append(tooMany, grant(fmt.Sprint(i), UserViewer))
@@ -33,6 +35,7 @@ func TestSingleSignOn(t *testing.T) {
 		"nothing to unmap":             {[]Command{a, UnmapSSOGroup{"staff"}}, "a 1 ", ErrNotFound},
 		"a technician needs nodes":     {[]Command{a, grant("staff", UserTechnician)}, "a 1 ", ErrInvalid},
 		"a group has no control codes": {[]Command{a, grant("a\nb", UserViewer)}, "a 1 ", ErrInvalid},
+		"too long a secret":            {[]Command{tooLong}, "", ErrInvalid},
 		"too many groups":              {tooMany, "a 1 ", ErrInvalid},
 	} {
 		s := start(t)

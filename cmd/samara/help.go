@@ -85,7 +85,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		}
 	case "samara sso set":
 		headings = []heading{
-			{"The provider", "client-* device-client-id ca-file scopes"},
+			{"The provider", "client-* device-client-* no-device-client ca-file scopes"},
 			{"Logins", "*-claim life"},
 		}
 	case "samara node hardware":

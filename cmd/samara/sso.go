@@ -22,6 +22,7 @@ func newSSOSet(a *app) *cobra.Command {
 	var life string
 	secrets := []secretFlag{
 		{"client-secret-file", "`file` with the client's secret, or - (default: a public client)", &q.ClientSecret},
+		{"device-client-secret-file", "`file` with the device client's secret, or - (default: none)", &q.DeviceClientSecret},
 		{"ca-file", "`file` with the provider's CA in PEM (default: the controllers' system CAs)", &q.CA},
 	}
 	cmd := &cobra.Command{
@@ -29,12 +30,12 @@ func newSSOSet(a *app) *cobra.Command {
 		Short: "Set the provider at which people log in",
 		Long: `Set the OpenID Connect provider at which people log in, to the dashboard and with
 "samara login". The command checks the provider's discovery document, and prints
-the redirect URIs to register there. The secret is stored encrypted.
+the redirect URIs to register there. Secrets are stored encrypted.
 
 With ISSUER, the settings that you leave out get their defaults. Without it, they
 keep their values. The roles of groups are kept in both cases. A change of the
-issuer or of a claim ends all logins. To unset --device-client-id, give it the
-value of --client-id.`,
+issuer or of a claim ends all logins. With --device-client-id, the device
+client has a secret only if you give that too.`,
 		Example: `  samara sso set https://id.example.org --client-id samara --client-secret-file secret
   samara sso set --life 8h --groups-claim realm_access.roles`,
 		Args:              cobra.MaximumNArgs(1),
@@ -66,7 +67,8 @@ value of --client-id.`,
 	addSecretFlags(cmd, secrets)
 	f.StringVar(&q.ClientID, "client-id", "", "`id` of Samara's client at the provider")
 	f.StringVar(&q.DeviceClientID, "device-client-id", "",
-		"`id` of a public client for the device flow (default: the same client, with its secret)")
+		"`id` of the client for the device flow (default: the same client, with its secret)")
+	f.BoolVar(&q.NoDeviceClient, "no-device-client", false, "unset the device client and its secret")
 	f.StringSliceVar(&q.Scopes, "scopes", nil,
 		"`scopes` to ask for besides openid (default: profile, email, and groups if the provider lists it)")
 	f.StringVar(&q.NameClaim, "name-claim", "", "`claim` with the name for the history (default: email, if verified)")

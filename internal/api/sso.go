@@ -65,6 +65,8 @@ type SSOView struct {
 	Life           time.Duration    `json:"life_ns,omitempty"`
 	Groups         []fleet.SSOGroup `json:"groups"`
 
+	HasDeviceSecret bool `json:"has_device_secret,omitempty"`
+
 	RedirectURIs []string `json:"redirect_uris"` // to register at the provider: one for each dashboard
 	LoginCommand string   `json:"login_command"` // for the first login from a machine
 }
@@ -82,14 +84,19 @@ func viewSSO(s fleet.SSO) SSOView {
 		GroupsClaim:    p.GroupsClaim,
 		Life:           p.Life,
 		Groups:         append([]fleet.SSOGroup{}, s.Groups...),
+
+		HasDeviceSecret: len(p.DeviceSealed) > 0,
 	}
 }
 
 // Fields returns the provider's settings for people, each in Is, which is empty if it is not set.
 func (v SSOView) Fields() []Field {
-	var secret, life string
+	var secret, deviceSecret, life string
 	if v.HasSecret {
 		secret = fleet.Secret(nil).String()
+	}
+	if v.HasDeviceSecret {
+		deviceSecret = fleet.Secret(nil).String()
 	}
 	if v.Life != 0 {
 		life = v.Life.String()
@@ -99,6 +106,7 @@ func (v SSOView) Fields() []Field {
 		{Name: "client_id", Is: v.ClientID},
 		{Name: "client_secret", Is: secret},
 		{Name: "device_client_id", Is: v.DeviceClientID},
+		{Name: "device_client_secret", Is: deviceSecret},
 		{Name: "ca", Is: digestOfCA(v.CA)},
 		{Name: "scopes", Is: strings.Join(v.Scopes, ",")},
 		{Name: "name_claim", Is: v.NameClaim},
@@ -160,6 +168,9 @@ func (h SSOHandler) setSSO(ctx context.Context, r *Request, q SSOSettings) (Chan
 	if q.ClientSecret != "" && len(before.Provider.Sealed) > 0 {
 		fields = append(fields, Field{Name: "client_secret", Was: "(old secret)", Is: "(new secret)"})
 	}
+	if q.DeviceClientSecret != "" && len(before.Provider.DeviceSealed) > 0 {
+		fields = append(fields, Field{Name: "device_client_secret", Was: "(old secret)", Is: "(new secret)"})
+	}
 	warnings = append(warnings, providerWarnings(before, provider)...)
 	d := Difference{Kind: fleet.ObjectSSO, Name: provider.Issuer, Action: actionOf(missing == nil, true), Fields: fields}
 	return h.Changer.changeOne(ctx, r, fleet.SetSSO{Provider: provider}, d, warnings...)
@@ -170,6 +181,15 @@ func providerWarnings(before fleet.SSO, p fleet.SSOProvider) (warnings []string)
 	if len(before.Provider.Sealed) > 0 && len(p.Sealed) == 0 {
 		warnings = append(warnings, "the client loses its secret, since the issuer is given without one; "+
 			"if it needs a secret, add --client-secret-file")
+	}
+	switch was := before.Provider; {
+	case p.DeviceClientID == "" || len(p.DeviceSealed) > 0:
+	case len(was.DeviceSealed) > 0:
+		warnings = append(warnings, "the device client loses its secret, since its id is given without one; "+
+			"if it needs a secret, add --device-client-secret-file")
+	case p.DeviceClientID == p.ClientID && p.DeviceClientID != was.DeviceClientID && len(p.Sealed) > 0:
+		warnings = append(warnings, "logins on the command line use the client without its secret; "+
+			"if they need the secret, run samara sso set --no-device-client")
 	}
 	switch {
 	case len(before.Groups) == 0:

@@ -187,6 +187,10 @@ func TestStreamOfAPersonEndsWithTheirRights(t *testing.T) {
 func TestViewerNeitherSeesTheSecretNorReachesAProvider(t *testing.T) {
 	r := newSSORig(t)
 	viewer, other := r.logIn(t, "viewer"), oidc.Start(t, nil)
+	device := SSOSettings{DeviceClientID: "tv", DeviceClientSecret: oidc.ClientSecret}
+	if _, err := SetSSO.Send(t.Context(), r.local(t), device, ChangeOptions{}); err != nil {
+		t.Fatal(err)
+	}
 	settings := SSOSettings{Issuer: other.URL, ClientID: "x", CA: other.CA}
 	if _, err := SetSSO.Send(t.Context(), viewer, settings, ChangeOptions{DryRun: true}); err != nil ||
 		other.Requests() > 0 {
@@ -197,7 +201,8 @@ func TestViewerNeitherSeesTheSecretNorReachesAProvider(t *testing.T) {
 	if _, err := r.State().WriteTo(&snapshot); err != nil {
 		t.Fatal(err)
 	}
-	if err != nil || !view.HasSecret || strings.Contains(fmt.Sprint(view, &snapshot), oidc.ClientSecret) {
+	if err != nil || !view.HasSecret || !view.HasDeviceSecret ||
+		strings.Contains(fmt.Sprint(view, &snapshot), oidc.ClientSecret) {
 		t.Errorf("got %+v, %v; want a secret that is neither there nor in a snapshot", view, err)
 	}
 }

@@ -189,7 +189,13 @@ func (s *services) sealedSecrets(state fleet.State) (secrets [][]byte, err error
 		}
 		secrets = append(secrets, token)
 	}
-	settings, _ := state.SSO() // without single sign-on, the secret is empty
-	secret, err := s.sso.Secret(settings.Provider)
-	return append(secrets, []byte(secret)), err
+	settings, _ := state.SSO() // without single sign-on, the secrets are empty
+	for _, sealed := range []fleet.Secret{settings.Provider.Sealed, settings.Provider.DeviceSealed} {
+		secret, err := s.sso.Secret(settings.Provider, sealed)
+		if err != nil {
+			return nil, err
+		}
+		secrets = append(secrets, []byte(secret))
+	}
+	return secrets, nil
 }

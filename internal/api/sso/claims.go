@@ -96,7 +96,7 @@ func newPerson(s fleet.SSO, subject string, forName, forGroups claims) (Person, 
 			"an admin must have the provider send only the groups that are assigned to Samara")
 	case len(all) == 0:
 		return refuse(fmt.Sprintf("the provider names no group of %s in the claim %q", name, claim),
-			"ask an admin to add you to a group, or to have the provider send that claim")
+			"ask an admin to add you to a group, or to have the provider put that claim into the ID token")
 	case len(p.Groups) == 0:
 		return refuse("no group of "+name+" has a role in this cluster",
 			"ask an admin for access; your groups are "+quote(phrase.List(all, 10)))

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"time"
 
@@ -36,6 +37,8 @@ type pending struct {
 	Expires  time.Time      `json:"expires"`
 	Verifier string         `json:"verifier"` // the PKCE code verifier (RFC 7636)
 
+	SecretInForm bool `json:"secret_in_form,omitempty"` // where the client's secret is sent first; see authenticate
+
 	State    string `json:"state,omitempty"`
 	Nonce    string `json:"nonce,omitempty"`
 	Redirect string `json:"redirect,omitempty"`
@@ -54,7 +57,7 @@ const (
 const pendingLife = 15 * time.Minute
 
 // begin returns a new pending login. It always asks the provider, so that nobody is sent to one that is down.
-func (c *Client) begin(ctx context.Context, s fleet.SSO) (pending, error) {
+func (c *Client) begin(ctx context.Context, s fleet.SSO, device bool) (pending, error) {
 	ctx, cancel, err := c.connect(ctx, s.Provider)
 	if err != nil {
 		return pending{}, err
@@ -64,14 +67,19 @@ func (c *Client) begin(ctx context.Context, s fleet.SSO) (pending, error) {
 	if err != nil {
 		return pending{}, providerError(s.Provider, err)
 	}
-	expires := c.now().Add(pendingLife)
-	return pending{Metadata: m, Epoch: s.Epoch, Expires: expires, Verifier: oauth2.GenerateVerifier()}, nil
+	return pending{
+		Metadata:     m,
+		Epoch:        s.Epoch,
+		Expires:      c.now().Add(pendingLife),
+		Verifier:     oauth2.GenerateVerifier(),
+		SecretInForm: m.prefersForm(device),
+	}, nil
 }
 
 // BeginBrowser begins the login of a browser, which the provider then sends to redirect. With afresh, the provider asks
 // who the person is, even if it knows the browser (OpenID Connect Core 1.0, 3.1.2.1).
 func (c *Client) BeginBrowser(ctx context.Context, s fleet.SSO, redirect string, afresh bool) (Challenge, error) {
-	login, err := c.begin(ctx, s)
+	login, err := c.begin(ctx, s, false)
 	if err != nil {
 		return Challenge{}, err
 	}
@@ -109,7 +117,7 @@ const (
 
 // BeginDevice begins a login of the command line. FinishDevice returns request, so that the login can be bound to it.
 func (c *Client) BeginDevice(ctx context.Context, s fleet.SSO, request []byte) (Challenge, error) {
-	login, err := c.begin(ctx, s)
+	login, err := c.begin(ctx, s, true)
 	if err != nil {
 		return Challenge{}, err
 	}
@@ -119,7 +127,7 @@ func (c *Client) BeginDevice(ctx context.Context, s fleet.SSO, request []byte) (
 			Advice: "use the dashboard, or ask an admin for a certificate",
 		}
 	}
-	device, err := c.authorizeDevice(ctx, s.Provider, login)
+	device, err := c.authorizeDevice(ctx, s.Provider, &login)
 	if err != nil {
 		return Challenge{}, err
 	}
@@ -133,33 +141,48 @@ func (c *Client) BeginDevice(ctx context.Context, s fleet.SSO, request []byte) (
 	}, err
 }
 
+// authorizeDevice asks for the codes of a login, and notes in it where the provider has accepted the secret.
 func (c *Client) authorizeDevice(
-	ctx context.Context, p fleet.SSOProvider, login pending,
+	ctx context.Context, p fleet.SSOProvider, login *pending,
 ) (*oauth2.DeviceAuthResponse, error) {
 	config, err := c.oauthConfig(p, login.Metadata, true)
 	if err != nil {
 		return nil, err
 	}
-	// PKCE is no part of the device flow, but Keycloak requires it there too if a client has it switched on.
-	options := []oauth2.AuthCodeOption{oauth2.S256ChallengeOption(login.Verifier)}
-	var user *url.Userinfo
-	if config.Endpoint.AuthStyle == oauth2.AuthStyleInHeader {
-		user = url.UserPassword(config.ClientID, config.ClientSecret)
-	} else if config.ClientSecret != "" {
-		options = append(options, oauth2.SetAuthURLParam("client_secret", config.ClientSecret))
-	}
-	device, err := config.DeviceAuth(oidc.ClientContext(ctx, newHTTPClient(p, user)), options...)
+	device, err := authenticate(config, login.SecretInForm, func() (*oauth2.DeviceAuthResponse, error) {
+		// PKCE is no part of the device flow, but Keycloak requires it there too if a client has it switched on.
+		options := []oauth2.AuthCodeOption{oauth2.S256ChallengeOption(login.Verifier)}
+		var user *url.Userinfo
+		if config.Endpoint.AuthStyle == oauth2.AuthStyleInHeader {
+			user = url.UserPassword(config.ClientID, config.ClientSecret)
+		} else if config.ClientSecret != "" {
+			options = append(options, oauth2.SetAuthURLParam("client_secret", config.ClientSecret))
+		}
+		return config.DeviceAuth(oidc.ClientContext(ctx, newHTTPClient(p, user)), options...)
+	})
 	if err == nil && device.DeviceCode == "" {
 		err = errors.New("its answer has no device code")
 	}
-	if err == nil {
-		return device, nil
+	if err != nil {
+		return nil, deviceError(p, err)
 	}
-	err = providerError(p, err)
-	if refusal, ok := errors.AsType[*Refusal](err); ok && p.DeviceClientID == "" {
-		refusal.Advice += "; if the device flow needs a public client, they can name it with --device-client-id"
+	login.SecretInForm = config.Endpoint.AuthStyle == oauth2.AuthStyleInParams
+	return device, nil
+}
+
+// deviceError is providerError for the device flow. It adds the settings that help if the client is refused.
+func deviceError(p fleet.SSOProvider, cause error) error {
+	err := providerError(p, cause)
+	refusal, refused := errors.AsType[*Refusal](err)
+	switch {
+	case !refused || !refusesClient(cause):
+	case p.DeviceClientID == "":
+		refusal.Advice += "; if the device flow needs another client, or the same one without its secret, " +
+			"they can name it with --device-client-id"
+	case len(p.DeviceSealed) == 0:
+		refusal.Advice += "; if the device client needs a secret, they can add it with --device-client-secret-file"
 	}
-	return nil, err
+	return err
 }
 
 // The errors of FinishDevice while the person has not logged in yet.
@@ -185,7 +208,8 @@ func (c *Client) FinishDevice(ctx context.Context, s fleet.SSO, sealed []byte) (
 func (c *Client) exchange(
 	ctx context.Context, s fleet.SSO, login pending, code string, options ...oauth2.AuthCodeOption,
 ) (Person, error) {
-	config, err := c.oauthConfig(s.Provider, login.Metadata, login.DeviceCode != "")
+	device := login.DeviceCode != ""
+	config, err := c.oauthConfig(s.Provider, login.Metadata, device)
 	if err != nil {
 		return Person{}, err
 	}
@@ -194,12 +218,17 @@ func (c *Client) exchange(
 		return Person{}, err
 	}
 	defer cancel()
-	token, err := config.Exchange(ctx, code, append(options, oauth2.VerifierOption(login.Verifier))...)
+	token, err := authenticate(config, login.SecretInForm, func() (*oauth2.Token, error) {
+		return config.Exchange(ctx, code, append(options, oauth2.VerifierOption(login.Verifier))...)
+	})
 	switch answer, answered := errors.AsType[*oauth2.RetrieveError](err); {
 	case answered && answer.ErrorCode == "authorization_pending":
 		return Person{}, ErrWaiting
-	case answered && answer.ErrorCode == "slow_down":
+	case answered && answer.ErrorCode == "slow_down",
+		answered && device && answer.Response.StatusCode == http.StatusTooManyRequests:
 		return Person{}, ErrSlowDown
+	case err != nil && device:
+		return Person{}, deviceError(s.Provider, err)
 	case err != nil:
 		return Person{}, providerError(s.Provider, err)
 	}

@@ -268,8 +268,29 @@ func TestSecretStaysWithItsIssuer(t *testing.T) {
 		"":                {Issuer: "https://other.example.org", ClientID: "x"},
 	} {
 		p, err := r.Configure(r.sso.Provider, s)
-		if got, unsealed := r.Secret(p); got != want || err != nil || unsealed != nil {
+		if got, unsealed := r.Secret(p, p.Sealed); got != want || err != nil || unsealed != nil {
 			t.Errorf("%+v: got the secret %q, %v, %v; want %q", s, got, err, unsealed, want)
+		}
+	}
+}
+
+func TestDeviceSecretStaysWithItsClient(t *testing.T) {
+	r := newRig(t, nil, Settings{DeviceClientID: "tv", DeviceClientSecret: "first"})
+	for name, c := range map[string]struct {
+		change     Settings
+		id, secret string
+	}{
+		"another setting":  {Settings{ClientID: "tv"}, "tv", "first"},
+		"a new secret":     {Settings{DeviceClientSecret: "second"}, "tv", "second"},
+		"another client":   {Settings{DeviceClientID: "cli"}, "cli", ""},
+		"the usual client": {Settings{DeviceClientID: oidc.ClientID}, oidc.ClientID, ""},
+		"no device client": {Settings{NoDeviceClient: true}, "", ""},
+		"another issuer":   {Settings{Issuer: "https://other.example.org", ClientID: "x"}, "", ""},
+	} {
+		p, err := r.Configure(r.sso.Provider, c.change)
+		got, unsealed := r.Secret(p, p.DeviceSealed)
+		if err := errors.Join(err, unsealed); err != nil || p.DeviceClientID != c.id || got != c.secret {
+			t.Errorf("%s: got %q with the secret %q, %v; want %q with %q", name, p.DeviceClientID, got, err, c.id, c.secret)
 		}
 	}
 }
@@ -277,11 +298,14 @@ func TestSecretStaysWithItsIssuer(t *testing.T) {
 func TestSettingsAreRefused(t *testing.T) {
 	r := newRig(t, nil, Settings{})
 	for want, s := range map[string]Settings{
-		"want the provider's URL": {Issuer: "http://id.example.org", ClientID: "x"},
-		"add --client-id":         {Issuer: "https://id.example.org"},
-		"a minute to 7 days":      {Life: 8 * 24 * time.Hour},
-		"certificates in PEM":     {CA: "text"},
-		"has a private key":       {CA: r.provider.CA + "-----BEGIN PRIVATE KEY-----"},
+		"want the provider's URL":  {Issuer: "http://id.example.org", ClientID: "x"},
+		"add --client-id":          {Issuer: "https://id.example.org"},
+		"a minute to 7 days":       {Life: 8 * 24 * time.Hour},
+		"add --device-client-id":   {DeviceClientSecret: "secret"},
+		"either --no-device":       {NoDeviceClient: true, DeviceClientID: "cli"},
+		"or its id and its secret": {NoDeviceClient: true, DeviceClientSecret: "secret"},
+		"certificates in PEM":      {CA: "text"},
+		"has a private key":        {CA: r.provider.CA + "-----BEGIN PRIVATE KEY-----"},
 	} {
 		_, err := r.Configure(r.sso.Provider, s)
 		checkError(t, want, err, fleet.ErrInvalid, want)

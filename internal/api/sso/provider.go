@@ -32,7 +32,7 @@ import (
 
 // Limits on the traffic with the provider, which callers cause before they are authenticated.
 const (
-	stepsPerSecond = 10 // a step is one request to the provider, or three at the end of a login
+	stepsPerSecond = 10 // a step is one to four requests to the provider
 	stepBurst      = 30
 	stepTimeout    = 10 * time.Second
 	maxAnswer      = 1 << 20 // bytes
@@ -145,15 +145,16 @@ func isHTTPS(text string) bool {
 
 // oauthConfig returns the settings for the requests of a flow.
 func (c *Client) oauthConfig(p fleet.SSOProvider, m metadata, device bool) (*oauth2.Config, error) {
-	secret, err := c.Secret(p)
+	id, sealed := p.ClientID, p.Sealed
+	if device && p.DeviceClientID != "" {
+		id, sealed = p.DeviceClientID, p.DeviceSealed
+	}
+	secret, err := c.Secret(p, sealed)
 	config := &oauth2.Config{
-		ClientID:     p.ClientID,
+		ClientID:     id,
 		ClientSecret: secret,
 		Scopes:       slices.Clone(p.Scopes),
 		Endpoint:     oauth2.Endpoint{AuthURL: m.AuthURL, DeviceAuthURL: m.DeviceAuthURL, TokenURL: m.TokenURL},
-	}
-	if device && p.DeviceClientID != "" {
-		config.ClientID, config.ClientSecret = p.DeviceClientID, ""
 	}
 	if len(p.Scopes) == 0 {
 		config.Scopes = append(config.Scopes, oidc.ScopeProfile, oidc.ScopeEmail)
@@ -164,12 +165,45 @@ func (c *Client) oauthConfig(p fleet.SSOProvider, m metadata, device bool) (*oau
 	if !slices.Contains(config.Scopes, oidc.ScopeOpenID) {
 		config.Scopes = slices.Insert(config.Scopes, 0, oidc.ScopeOpenID)
 	}
-	// Without a style, package oauth2 sends each request that fails twice.
-	config.Endpoint.AuthStyle = oauth2.AuthStyleInParams
-	if config.ClientSecret != "" && (len(m.AuthMethods) == 0 || slices.Contains(m.AuthMethods, "client_secret_basic")) {
-		config.Endpoint.AuthStyle = oauth2.AuthStyleInHeader
-	}
 	return config, err
+}
+
+// prefersForm reports whether a flow first sends the client's secret in the form, and not in the header. The device
+// endpoint of Dex ignores the header, and answers without an error: the login then never ends.
+func (m metadata) prefersForm(device bool) bool {
+	return slices.Contains(m.AuthMethods, "client_secret_post") &&
+		(device || !slices.Contains(m.AuthMethods, "client_secret_basic"))
+}
+
+// authenticate calls send with the secret of config in the form, or else in the header. If the provider refuses the
+// client, it tries the other place: Authelia and Okta offer both, but each client may use only the one that it has
+// registered. It leaves the place of the last attempt in config.
+func authenticate[T any](config *oauth2.Config, inForm bool, send func() (T, error)) (T, error) {
+	first, second := oauth2.AuthStyleInHeader, oauth2.AuthStyleInParams
+	if inForm || config.ClientSecret == "" {
+		first, second = second, first
+	}
+	config.Endpoint.AuthStyle = first // without a style, package oauth2 repeats a request after any error
+	answer, firstErr := send()
+	if config.ClientSecret == "" || !refusesClient(firstErr) {
+		return answer, firstErr
+	}
+	config.Endpoint.AuthStyle = second
+	answer, err := send()
+	if refusesClient(err) {
+		return answer, firstErr
+	}
+	return answer, err
+}
+
+// refusesClient reports whether an error may mean that the provider has not found the client's secret (RFC 6749, 5.2).
+func refusesClient(err error) bool {
+	answer, answered := errors.AsType[*oauth2.RetrieveError](err)
+	if answered && answer.ErrorCode == "" {
+		return answer.Response.StatusCode == http.StatusUnauthorized
+	}
+	codes := []string{"invalid_client", "unauthorized_client", "invalid_request"}
+	return answered && slices.Contains(codes, answer.ErrorCode)
 }
 
 // A Refusal is why a login has failed, although the provider works. It wraps an *access.Denial.
@@ -187,7 +221,8 @@ func (r *Refusal) Unwrap() error { return &access.Denial{User: r.Person, Reason:
 // fleet.ErrUnavailable.
 func providerError(p fleet.SSOProvider, err error) error {
 	answer, answered := errors.AsType[*oauth2.RetrieveError](err)
-	if !answered || answer.ErrorCode == "" || answer.Response.StatusCode >= http.StatusInternalServerError {
+	if !answered || answer.ErrorCode == "" || answer.Response.StatusCode >= http.StatusInternalServerError ||
+		answer.Response.StatusCode == http.StatusTooManyRequests {
 		if answered {
 			err = errors.New(answer.Response.Status) // an error page may repeat the request, with the secret
 		}
@@ -195,8 +230,12 @@ func providerError(p fleet.SSOProvider, err error) error {
 			"samara dashboard prints on a controller", p.Issuer, fleet.ErrUnavailable, quote(err.Error()))
 	}
 	advice := "an admin must compare the client's settings at the provider with samara sso show"
-	if slices.Contains([]string{"invalid_grant", "expired_token", "access_denied"}, answer.ErrorCode) {
+	switch answer.ErrorCode {
+	case "invalid_grant", "expired_token", "access_denied":
 		advice = "log in again"
+	case "invalid_scope": // Keycloak also lists the scopes of other clients
+		advice = "an admin must name only scopes that the client has at the provider, " +
+			"as in samara sso set --scopes profile,email"
 	}
 	reason := "the provider answers " + answer.ErrorCode
 	if answer.ErrorDescription != "" {

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,10 +43,10 @@ func TestDeviceFlowAuthenticatesAsTheProviderWants(t *testing.T) {
 		user, client, secret string // in the header, and in the form
 	}{
 		"by default":       {nil, "", "samara", "samara", ""},
-		"with both":        {[]string{"client_secret_post", "client_secret_basic"}, "", "samara", "samara", ""},
+		"with both":        {[]string{"client_secret_post", "client_secret_basic"}, "", "", "samara", secret},
 		"only in the form": {[]string{"client_secret_post"}, "", "", "samara", secret},
 		"a public client":  {nil, "cli", "", "cli", ""},
-		"the usual client": {nil, "samara", "samara", "samara", ""},
+		"the usual client": {nil, "samara", "", "samara", ""},
 	} {
 		address, asked := answerAt(t, http.StatusOK, `{"device_code": "d"}`)
 		newRig(t, oidc.Claims{"device_authorization_endpoint": address,
@@ -54,6 +55,85 @@ func TestDeviceFlowAuthenticatesAsTheProviderWants(t *testing.T) {
 		if got := <-asked; got.Get("user") != c.user || got.Get("client_id") != c.client ||
 			got.Get("client_secret") != c.secret || got.Has("client_secret") != (c.secret != "") {
 			t.Errorf("%s: got %v, want %+v", name, got, c)
+		}
+	}
+}
+
+func TestBothFlowsAuthenticateAsTheClientIsRegistered(t *testing.T) {
+	type credentials = oidc.Credentials
+	both := []string{"client_secret_basic", "client_secret_post"}
+	usual := func(c credentials) bool { return c.ID == oidc.ClientID && c.Secret == oidc.ClientSecret }
+	inHeader := func(c credentials) bool { return usual(c) && c.InHeader }
+	inForm := func(c credentials) bool { return usual(c) && !c.InHeader }
+	deviceClient := func(id, secret string) func(credentials) bool {
+		return func(c credentials) bool { return c.Device && c.ID == id && c.Secret == secret || !c.Device && usual(c) }
+	}
+	for name, c := range map[string]struct {
+		methods  []string
+		settings Settings
+		accepts  func(credentials) bool
+		refused  int // requests, in both logins
+	}{
+		"anywhere, as Keycloak":       {both, Settings{}, usual, 0},
+		"the header, as Authelia":     {both, Settings{}, inHeader, 1},
+		"the form, as Authelia":       {both, Settings{}, inForm, 1},
+		"the form, which is unlisted": {nil, Settings{}, inForm, 2},
+		"the form for the device endpoint, as Dex": {
+			both, Settings{}, func(c credentials) bool { return inForm(c) || usual(c) && c.Token }, 0,
+		},
+		"the header, which only the token endpoint checks": {
+			both, Settings{}, func(c credentials) bool { return inHeader(c) || !c.Token }, 1,
+		},
+		"a public device client": {both, Settings{DeviceClientID: "cli"}, deviceClient("cli", ""), 0},
+		"one client whose device flow is public, as Entra ID": {
+			both, Settings{DeviceClientID: oidc.ClientID}, deviceClient(oidc.ClientID, ""), 0,
+		},
+		"a device client with a secret, as Google": {
+			both, Settings{DeviceClientID: "tv", DeviceClientSecret: "its own"}, deviceClient("tv", "its own"), 0,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, oidc.Claims{"token_endpoint_auth_methods_supported": c.methods}, c.settings)
+			var refused atomic.Int32
+			r.provider.Accept(func(sent credentials) bool {
+				accepted := c.accepts(sent)
+				if !accepted {
+					refused.Add(1)
+				}
+				return accepted
+			})
+			_, browser := r.logIn(t, admin)
+			challenge := r.beginDevice(t)
+			r.provider.Confirm(challenge.Code, admin)
+			_, _, device := r.FinishDevice(t.Context(), r.sso, challenge.Pending)
+			if browser != nil || device != nil || int(refused.Load()) != c.refused {
+				t.Errorf("got %v and %v after %d refusals, want two logins after %d",
+					browser, device, refused.Load(), c.refused)
+			}
+		})
+	}
+}
+
+func TestAnswerOfTheTokenEndpointNamesTheNextStep(t *testing.T) {
+	for name, c := range map[string]struct {
+		status          int
+		body            string
+		browser, device string // $ is the end of the error
+		requests        int    // of both flows
+	}{
+		"a wrong client": {401, `{"error": "invalid_client"}`, "sso show$", "--device-client-id$", 4},
+		"no error code":  {401, "{}", "401 Unauthorized; try again", "401 Unauthorized; try again", 4},
+		"a used code":    {400, `{"error": "invalid_grant"}`, "log in again$", "log in again$", 2},
+		"a scope":        {400, `{"error": "invalid_scope"}`, "--scopes profile,email$", "--scopes profile,email$", 2},
+		"a rate limit":   {429, `{"error": "too_many"}`, "Too Many Requests; try again", ErrSlowDown.Error(), 2},
+	} {
+		address, asked := answerAt(t, c.status, c.body)
+		r := newRig(t, oidc.Claims{"token_endpoint": address}, Settings{})
+		_, browser := r.logIn(t, admin)
+		_, _, device := r.FinishDevice(t.Context(), r.sso, r.beginDevice(t).Pending)
+		if !strings.Contains(fmt.Sprintf("%v$", browser), c.browser) ||
+			!strings.Contains(fmt.Sprintf("%v$", device), c.device) || len(asked) != c.requests {
+			t.Errorf("%s: got %v and %v after %d requests, want %+v", name, browser, device, len(asked), c)
 		}
 	}
 }
@@ -91,7 +171,9 @@ func TestFailureOfTheProviderNamesTheNextStep(t *testing.T) {
 		"an error page":  {404, "the secret", "", fleet.ErrUnavailable, ": 404 Not Found; try again"},
 		"its own fault":  {500, refusal, "", fleet.ErrUnavailable, ": 500 Internal Server Error; try again"},
 		"a refusal":      {400, refusal, "", fleet.ErrForbidden, "name it with --device-client-id$"},
-		"of that client": {400, refusal, "cli", fleet.ErrForbidden, "with samara sso show$"},
+		"of that client": {400, refusal, "cli", fleet.ErrForbidden, "add it with --device-client-secret-file$"},
+		"a scope":        {400, `{"error": "invalid_scope"}`, "", fleet.ErrForbidden, "sso set --scopes profile,email$"},
+		"a rate limit":   {429, refusal, "", fleet.ErrUnavailable, ": 429 Too Many Requests; try again"},
 		"a description":  {400, refusal, "cli", fleet.ErrForbidden, "answers unauthorized_client: not allowed;"},
 	} {
 		address, _ := answerAt(t, c.status, c.body)

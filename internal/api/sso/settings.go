@@ -27,15 +27,19 @@ const (
 // Settings change a fleet.SSOProvider. With an Issuer, the fields that are not set get their defaults, so that a secret
 // never goes to another provider. Without one, they keep their values.
 type Settings struct {
-	Issuer         string        `json:"issuer,omitempty"`
-	ClientID       string        `json:"client_id,omitempty"`
-	ClientSecret   string        `json:"client_secret,omitempty"`
-	DeviceClientID string        `json:"device_client_id,omitempty"` // a client without a secret, for the device flow
-	CA             string        `json:"ca,omitempty"`               // PEM; default: the system's CAs
-	Scopes         []string      `json:"scopes,omitempty"`           // default: profile, email, and groups if offered
-	NameClaim      string        `json:"name_claim,omitempty"`
-	GroupsClaim    string        `json:"groups_claim,omitempty"`
-	Life           time.Duration `json:"life_ns,omitempty"` // how long a login lasts
+	Issuer       string        `json:"issuer,omitempty"`
+	ClientID     string        `json:"client_id,omitempty"`
+	ClientSecret string        `json:"client_secret,omitempty"`
+	CA           string        `json:"ca,omitempty"`     // PEM; default: the system's CAs
+	Scopes       []string      `json:"scopes,omitempty"` // default: profile, email, and groups if offered
+	NameClaim    string        `json:"name_claim,omitempty"`
+	GroupsClaim  string        `json:"groups_claim,omitempty"`
+	Life         time.Duration `json:"life_ns,omitempty"` // how long a login lasts
+
+	// The client for the device flow. If its id is given without a secret, it has none.
+	DeviceClientID     string `json:"device_client_id,omitempty"`
+	DeviceClientSecret string `json:"device_client_secret,omitempty"`
+	NoDeviceClient     bool   `json:"no_device_client,omitempty"` // the device flow uses the usual client again
 }
 
 // Configure returns the provider that s makes of p, which may be zero. It sends no request.
@@ -44,10 +48,8 @@ func (c *Client) Configure(p fleet.SSOProvider, s Settings) (fleet.SSOProvider, 
 		p = fleet.SSOProvider{Issuer: s.Issuer}
 	}
 	p.ClientID = cmp.Or(s.ClientID, p.ClientID)
-	p.DeviceClientID = cmp.Or(s.DeviceClientID, p.DeviceClientID)
-	// An empty setting keeps its value, so an admin unsets the device client by naming the usual one.
-	if p.DeviceClientID == p.ClientID {
-		p.DeviceClientID = ""
+	if s.DeviceClientID != "" || s.NoDeviceClient {
+		p.DeviceClientID, p.DeviceSealed = s.DeviceClientID, nil
 	}
 	p.CA = cmp.Or(s.CA, p.CA)
 	p.NameClaim = cmp.Or(s.NameClaim, p.NameClaim, DefaultNameClaim)
@@ -56,25 +58,32 @@ func (c *Client) Configure(p fleet.SSOProvider, s Settings) (fleet.SSOProvider, 
 	if len(s.Scopes) > 0 {
 		p.Scopes = strings.Fields(strings.Join(s.Scopes, " "))
 	}
-	if err := checkSettings(p); err != nil {
+	err := checkSettings(p, s)
+	if err != nil {
 		return p, fmt.Errorf("%w %w", fleet.ErrInvalid, err)
 	}
-	if s.ClientSecret == "" {
-		return p, nil
+	if s.ClientSecret != "" {
+		if p.Sealed, err = c.sealSecret(p, s.ClientSecret); err != nil {
+			return p, err
+		}
 	}
-	key, err := c.sealKey()
-	if err == nil {
-		p.Sealed, err = sealing.Seal(key, []byte(s.ClientSecret), aboutSecret+p.Issuer)
+	if s.DeviceClientSecret != "" {
+		p.DeviceSealed, err = c.sealSecret(p, s.DeviceClientSecret)
 	}
 	return p, err
 }
 
-func checkSettings(p fleet.SSOProvider) error {
+// checkSettings checks a provider, and the settings that have made it.
+func checkSettings(p fleet.SSOProvider, s Settings) error {
 	switch {
 	case !isHTTPS(p.Issuer) || strings.ContainsAny(p.Issuer, "?#"):
 		return errors.New("issuer: want the provider's URL, such as https://id.example.org/realms/hpc")
 	case p.ClientID == "":
 		return errors.New("client: add --client-id with the id that the provider has for Samara")
+	case s.NoDeviceClient && (s.DeviceClientID != "" || s.DeviceClientSecret != ""):
+		return errors.New("device client: leave out either --no-device-client, or its id and its secret")
+	case s.DeviceClientSecret != "" && p.DeviceClientID == "":
+		return errors.New("device client: add --device-client-id with the id of the client that has this secret")
 	case p.Life < time.Minute || p.Life > maxLife:
 		return fmt.Errorf("lifetime %s of a login: want a minute to %d days", p.Life, maxLife/(24*time.Hour))
 	case strings.Contains(p.CA, "PRIVATE KEY"): // viewers read the CA
@@ -85,19 +94,27 @@ func checkSettings(p fleet.SSOProvider) error {
 	return nil
 }
 
-// aboutSecret, followed by the issuer, is the purpose for which the client's secret is sealed.
+// aboutSecret, followed by the issuer, is the purpose for which the secrets of clients are sealed.
 const aboutSecret = "client secret of "
 
-// Secret returns the client's secret, or "" if it has none.
-func (c *Client) Secret(p fleet.SSOProvider) (string, error) {
-	if len(p.Sealed) == 0 {
+func (c *Client) sealSecret(p fleet.SSOProvider, secret string) (fleet.Secret, error) {
+	key, err := c.sealKey()
+	if err != nil {
+		return nil, err
+	}
+	return sealing.Seal(key, []byte(secret), aboutSecret+p.Issuer)
+}
+
+// Secret decrypts the secret of one of a provider's clients. It returns "" if the client has none.
+func (c *Client) Secret(p fleet.SSOProvider, sealed fleet.Secret) (string, error) {
+	if len(sealed) == 0 {
 		return "", nil
 	}
 	key, err := c.sealKey()
 	if err != nil {
 		return "", err
 	}
-	secret, err := sealing.Unseal(key, p.Sealed, aboutSecret+p.Issuer)
+	secret, err := sealing.Unseal(key, sealed, aboutSecret+p.Issuer)
 	return string(secret), err
 }
 

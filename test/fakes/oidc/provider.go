@@ -49,6 +49,15 @@ type Provider struct {
 	metadata Claims
 	logins   map[string]*login // by the code, which is also the user code and the access token
 	requests int
+	accepts  func(Credentials) bool
+}
+
+// Credentials are how a client has authenticated a request to the device endpoint or the token endpoint.
+type Credentials struct {
+	ID, Secret string
+	InHeader   bool // and not in the form
+	Device     bool // the request belongs to the device flow
+	Token      bool // it goes to the token endpoint
 }
 
 type login struct {
@@ -60,6 +69,7 @@ type login struct {
 // Start returns a provider that ends with the test. metadata changes its discovery document.
 func Start(t testing.TB, metadata Claims) *Provider {
 	p := &Provider{t: t, metadata: metadata, logins: map[string]*login{}}
+	p.accepts = func(c Credentials) bool { return c.ID == ClientID && c.Secret == ClientSecret && c.InHeader }
 	p.RotateKey()
 	p.Server = httptest.NewTLSServer(http.HandlerFunc(p.serve))
 	t.Cleanup(p.Close)
@@ -80,6 +90,13 @@ func (p *Provider) RotateKey() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.key = key
+}
+
+// Accept sets the credentials that the provider accepts. By default, these are ClientID and ClientSecret in the header.
+func (p *Provider) Accept(accepts func(Credentials) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.accepts = accepts
 }
 
 // Requests returns how many requests the provider has had.
@@ -133,8 +150,7 @@ func (p *Provider) answer(r *http.Request) Claims {
 	case "/me":
 		return p.logins[r.Header.Get("Authorization")[len("Bearer "):]].answer.UserInfo.over(Claims{"sub": "u1"})
 	}
-	id, secret, _ := r.BasicAuth()
-	if id != ClientID || secret != url.QueryEscape(ClientSecret) || r.ParseForm() != nil {
+	if !p.accepts(p.credentials(r)) {
 		return Claims{"error": "invalid_client"}
 	}
 	if r.URL.Path == "/device" {
@@ -143,6 +159,21 @@ func (p *Provider) answer(r *http.Request) Claims {
 		return Claims{"device_code": code, "user_code": code, "verification_uri": p.URL + "/confirm", "interval": 1}
 	}
 	return p.tokens(r.Form)
+}
+
+func (p *Provider) credentials(r *http.Request) Credentials {
+	c := Credentials{ID: r.PostFormValue("client_id"), Secret: r.PostFormValue("client_secret")}
+	c.Token = r.URL.Path == "/token"
+	c.Device = !c.Token || r.Form.Has("device_code")
+	if id, escaped, inHeader := r.BasicAuth(); inHeader {
+		if c.Secret != "" {
+			p.t.Error("the client has sent its secret in both the header and the form")
+		}
+		secret, err := url.QueryUnescape(escaped)
+		p.check(err)
+		c.ID, c.Secret, c.InHeader = id, secret, true
+	}
+	return c
 }
 
 func (p *Provider) tokens(form url.Values) Claims {
@@ -159,7 +190,7 @@ func (p *Provider) tokens(form url.Values) Claims {
 	}
 	l.used = true
 	payload, err := json.Marshal(l.answer.Token.over(Claims{
-		"iss": p.URL, "aud": ClientID, "sub": "u1", "exp": time.Now().Add(time.Hour).Unix(),
+		"iss": p.URL, "aud": l.query.Get("client_id"), "sub": "u1", "exp": time.Now().Add(time.Hour).Unix(),
 		"nonce": l.query.Get("nonce"), "email": "mia@example.org", "email_verified": true,
 	}))
 	p.check(err)

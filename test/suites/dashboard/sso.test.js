@@ -165,6 +165,10 @@ test("an answer of the provider counts only in the tab that asked for it", async
   await alert(browser, "The provider has refused the login");
   await loginButton(browser).click();
   await browser.getByPlaceholder("Enter any login").waitFor();
+  await browser.goto(`${dashboards[0]}?error=invalid_scope&state=s`);
+  await alert(browser, "samara sso set --scopes");
+  await loginButton(browser).click();
+  await browser.getByPlaceholder("Enter any login").waitFor();
   await browser.goto(`${dashboards[0]}?code=c&state=s`);
   await alert(browser, "the state of another login");
 });

@@ -119,7 +119,8 @@ func plantSecrets(t *testing.T, h *head, dir string) map[string]string {
 	ca := filepath.Join(dir, "ca.crt") // all servers of httptest have the same certificate
 	must(t, os.WriteFile(ca, []byte(provider.CA), 0o600))
 	h.samara(t, "sso", "set", provider.URL, "--ca-file", ca, "--client-id", oidc.ClientID,
-		"--client-secret-file", file(plant("the client secret of single sign-on")))
+		"--client-secret-file", file(plant("the client secret of single sign-on")),
+		"--device-client-id", "cli", "--device-client-secret-file", file(plant("the secret of the device client")))
 	h.samara(t, "kubernetes", "set", apiServer.URL, "--ca-file", ca,
 		"--token-file", file(plant("the token of Kubernetes")))
 	return secrets

@@ -53,6 +53,10 @@ export async function returnFromProvider() {
     refused = "This login was not begun in this tab. Log in again.";
   } else if (answer.has("error")) {
     refused = `The provider has refused the login: ${answer.get("error_description") ?? answer.get("error")}`;
+    if (answer.get("error") === "invalid_scope") {
+      refused += ". An admin must name only scopes that the client has at the provider, " +
+        "as in samara sso set --scopes profile,email";
+    }
   } else {
     const body = { pending, state: answer.get("state"), code: answer.get("code") };
     await loginStep("/v1/login/browser/finish", body).then(startSession, (error) => refused = explain(error));
