@@ -137,6 +137,7 @@ func readers() []reader {
 		{"test/lint/", ""},
 		{"test/mergegen/", ""},
 		{"test/changed/", ""},
+		{"test/tools/dex/", ""}, // only a long test uses it
 		{"test/tools/oapi-codegen/", "docs"},
 		{"test/README.md", "docs"},
 		{"internal/api/dashboard/", source + "dashboard internal/api"},
