@@ -13,8 +13,8 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// nameNoise matches separators, and the number that Supermicro appends to each name.
-var nameNoise = regexp.MustCompile(`_[0-9A-F]{4}$|[-_. ]`)
+// nameNoise matches separators, and the number that Supermicro appends to each name, as _002E or as #002E.
+var nameNoise = regexp.MustCompile(`_[0-9A-F]{4}$|#[[:xdigit:]]{4}$|[-_. ]`)
 
 // plainName returns the name of a setting in lower case and without nameNoise.
 func plainName(name string) string { return strings.ToLower(nameNoise.ReplaceAllString(name, "")) }
@@ -45,7 +45,7 @@ var (
 
 // These match a part of a name or of a value that belongs to one machine or is secret.
 var (
-	macInName    = regexp.MustCompile(`(^|_)[0-9A-F]{12}(_|$)`)
+	macInName    = regexp.MustCompile(`(^|_)[0-9A-F]{12}([_#]|$)`)
 	privateValue = bmc.AnyOf(
 		`[[:xdigit:]]{2}([:-][[:xdigit:]]{2}){5}|MAC[(:]`,
 		`[[:xdigit:]]{8}-[[:xdigit:]]{4}-`,                    // a UUID
