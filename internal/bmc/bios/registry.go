@@ -28,6 +28,7 @@ type Attribute struct {
 	Type     string   `json:"type,omitempty"` // Enumeration, String, Integer or Boolean
 	ReadOnly bool     `json:"read_only,omitempty"`
 	Values   []string `json:"values,omitempty"` // Only an enumeration has these.
+	Lock     Lock     `json:"lock,omitzero"`
 
 	// Min and Max bound an integer, or the length of a string.
 	Min *int64 `json:"min,omitempty"`
@@ -90,9 +91,7 @@ func (a Attribute) bounds() (text string) {
 type registryFile struct {
 	RegistryEntries struct {
 		Attributes   []registryEntry
-		Dependencies []struct {
-			Dependency struct{ MapToAttribute, MapToProperty string }
-		}
+		Dependencies []struct{ Dependency dependency }
 	}
 }
 
@@ -112,25 +111,41 @@ func (f registryFile) registryFor(settings map[string]string) Registry {
 	if len(f.RegistryEntries.Attributes) == 0 {
 		return nil
 	}
-	conditional := map[string]bool{} // read-only depending on other settings, which the same request may change
+	dependencies := map[string][]dependency{}
 	for _, d := range f.RegistryEntries.Dependencies {
-		if d.Dependency.MapToProperty == "ReadOnly" {
-			conditional[d.Dependency.MapToAttribute] = true
-		}
+		dependencies[d.Dependency.MapToAttribute] = append(dependencies[d.Dependency.MapToAttribute], d.Dependency)
 	}
 	entries := map[string]registryEntry{}
 	for _, e := range f.RegistryEntries.Attributes {
-		e.ReadOnly = e.Immutable || e.ReadOnly && !conditional[e.AttributeName]
 		entries[e.AttributeName] = e
 	}
 	r, byDisplayName := Registry{}, f.usesDisplayNames(settings)
+	spell := func(name string, value json.RawMessage) (string, bool) {
+		text, ok := settingText(value)
+		for _, v := range entries[name].Value {
+			if byDisplayName && v.ValueName == text {
+				text = v.ValueDisplayName
+				break
+			}
+		}
+		_, exists := settings[name]
+		return text, ok && exists && !entries[name].isPrivate() && isShown(name, text)
+	}
 	for name, present := range settings {
 		e := entries[name]
-		if e.Type != "Password" && !e.WriteOnly && !e.IsSystemUniqueProperty && (e.Type != "String" || !e.ReadOnly) {
-			r[name] = e.attribute(present, byDisplayName)
+		a := e.attribute(present, byDisplayName)
+		a.Lock = lockOf(e.ReadOnly, dependencies[name], spell)
+		// The flag of a setting with a lock only shows the state of the machine whose registry was read.
+		a.ReadOnly = e.Immutable || e.ReadOnly && a.Lock.isZero()
+		if !e.isPrivate() && (e.Type != "String" || !a.ReadOnly) {
+			r[name] = a
 		}
 	}
 	return r
+}
+
+func (e registryEntry) isPrivate() bool {
+	return e.Type == "Password" || e.WriteOnly || e.IsSystemUniqueProperty
 }
 
 // usesDisplayNames reports whether settings have ValueDisplayName in place of ValueName, as those of Supermicro do.
@@ -150,7 +165,7 @@ func (f registryFile) usesDisplayNames(settings map[string]string) bool {
 }
 
 func (e registryEntry) attribute(present string, byDisplayName bool) Attribute {
-	a := Attribute{Type: e.Type, ReadOnly: e.ReadOnly}
+	a := Attribute{Type: e.Type}
 	switch e.Type {
 	case "Boolean":
 	case "Integer":

@@ -23,7 +23,7 @@ var ErrRefused = errors.New("BIOS settings not written")
 
 // Write makes the settings in to pending, so that they hold from the next boot by the firmware. from has the
 // values that a person was shown for them. needsReboot is false if the machine has the values of to already, and
-// nothing is pending. Write may be repeated.
+// nothing is pending. Settings that others lock are left to the BIOS. Write may be repeated.
 func Write(
 	ctx context.Context, p *redfish.Pacer, registries *RegistryCache, m bmc.Machine, from, to map[string]string,
 ) (needsReboot bool, err error) {
@@ -95,13 +95,16 @@ func (w *biosWrite) step(ctx context.Context) (needsReboot bool, _ error) {
 	switch {
 	case err != nil:
 		return false, errNotWritten(err)
+	case undoes && job.Path != "":
+		// An iDRAC takes no change while a job waits. All settings in this one are ours, and go with it.
+		return false, cmp.Or(w.bmc.Delete(ctx, job.Path), errNotYet)
+	case len(changes)+len(b.pending) == 0: // Only locked settings differ, so a reboot would change nothing.
+		_, err = b.Registry.EffectsOf(b.Settings, w.to)
+		return false, errNotWritten(cmp.Or(err, errors.New("other settings lock them")))
 	case len(changes) == 0 && lacksJob:
 		return false, errNoJob
 	case len(changes) == 0:
 		return true, nil
-	case undoes && job.Path != "":
-		// An iDRAC takes no change while a job waits. All settings in this one are ours, and go with it.
-		return false, cmp.Or(w.bmc.Delete(ctx, job.Path), errNotYet)
 	}
 	return false, w.patch(ctx, b, changes)
 }
@@ -135,9 +138,9 @@ func (b State) checkWrite(from, to map[string]string) error {
 }
 
 // changes returns the attributes to send, in the JSON types of their present values. If again is set, they include
-// those that are pending already. undoes reports whether one of them replaces a pending value.
+// those that are pending already. undoes reports whether to has another value for a pending setting.
 func (b State) changes(to map[string]string, again bool) (_ map[string]any, undoes bool, _ error) {
-	changes := map[string]any{}
+	changes, after := map[string]any{}, b.Registry.outcomeOf(b.Settings, to)
 	for _, name := range slices.Sorted(maps.Keys(to)) {
 		value, raw := to[name], b.present.Attributes[name]
 		pending, isPending := b.pending[name]
@@ -145,6 +148,9 @@ func (b State) changes(to map[string]string, again bool) (_ map[string]any, undo
 			continue
 		}
 		undoes = undoes || isPending && pending != value
+		if after.lockedBy(name) != "" { // A BMC may refuse the whole request because of it.
+			continue
+		}
 		jsonType := "Integer"
 		changes[name] = json.RawMessage(value)
 		switch raw[0] {

@@ -59,6 +59,31 @@ func TestWriteBIOSUndoesItsOwnPendingSettings(t *testing.T) {
 	})
 }
 
+func TestWriteBIOSLeavesALockedSettingToTheBIOS(t *testing.T) {
+	t.Parallel()
+	settings := func(profile, governor string) map[string]string {
+		return map[string]string{redfish.Profile: profile, redfish.Governor: governor}
+	}
+	performance, balanced := settings("Performance", "Performance"), settings("Balanced", "Balanced")
+	personality.Each(t, func(t *testing.T, p personality.Name) {
+		r, from := bmctest.RunningServer(t, p), performance
+		r.AddGovernor()
+		for _, to := range []map[string]string{balanced, settings("Custom", "Mine"), balanced} {
+			writeBIOS(t, r, from, to, true)
+			writeBIOS(t, r, from, to, true)
+			r.Rebooted()
+			if from = settings(r.BIOS(redfish.Profile), r.BIOS(redfish.Governor)); !maps.Equal(from, to) {
+				t.Fatalf("the machine has %v, want %v", from, to)
+			}
+		}
+		writeBIOS(t, r, balanced, settings("Custom", "Mine"), true)
+		_, err := tryWrite(t, r, settings("Custom", "Mine"), balanced)
+		if r.Rebooted(); err != nil || r.BIOS(redfish.Profile) != "Balanced" {
+			t.Errorf("after a rollback before the boot: %v, with the profile %s", err, r.BIOS(redfish.Profile))
+		}
+	})
+}
+
 func TestWriteBIOSRefuses(t *testing.T) {
 	t.Parallel()
 	type server = *redfish.Server
@@ -76,6 +101,9 @@ func TestWriteBIOSRefuses(t *testing.T) {
 		`no setting "SetupKey"`: {func(server) {}, "SetupKey", redfish.SetupKey, "x"},
 		"Enabled, Disabled":     {func(server) {}, redfish.SMT, "Enabled", "Off"},
 		"read-only":             {func(server) {}, redfish.AES, "Enabled", "Disabled"},
+		"CpuGovernor is locked at Performance while SysProfile is Performance": {
+			server.AddGovernor, redfish.Governor, "Performance", "Mine",
+		},
 		"want true or false": {
 			func(r server) { delete(r.Resources, redfish.RegistryPath) }, redfish.Prefetch, "true", "no",
 		},

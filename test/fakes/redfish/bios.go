@@ -1,6 +1,7 @@
 package redfish
 
 import (
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"fmt"
@@ -16,10 +17,13 @@ import (
 // copied baseline leaves out, and SerialNumber, SHA256SetupPassword and SetupKey, which must never be shown.
 const (
 	SMT      = "LogicalProc"        // Enabled, as at the start, or Disabled
-	Profile  = "SysProfile"         // Performance, as at the start, Balanced or PowerSaving
+	Profile  = "SysProfile"         // Performance, as at the start, Balanced, PowerSaving or Custom
 	Delay    = "AcPwrRcvryDelay"    // an integer from 0 to 240, at the start 60
 	Prefetch = "HardwarePrefetcher" // a Boolean, at the start true
 	AES      = "AesNi"              // Enabled, and read-only
+
+	// Governor exists after AddGovernor. Unless Profile is Custom, it is read-only and has the name of the profile.
+	Governor = "CpuGovernor"
 
 	// PasswordHash and SetupKey are the values of the secret settings. Only the registry tells that the second is one.
 	PasswordHash = "5E884898DA28047151D0E56F8DC6292773603D0D6AABBDD62A11EF721D1542D8"
@@ -67,7 +71,7 @@ func (r *Server) addBIOS() {
 	b.biosModel, b.pending = biosModelOf(r.kind), Object{}
 	b.allowed = map[string][]string{
 		SMT: onOff, AES: onOff, "PxeDev1EnDis": onOff, "SecureBoot": {"Disabled", "Enabled"}, "TpmSecurity": onOff,
-		Profile: {"Performance", "Balanced", "PowerSaving"}, "BootMode": {"Uefi", "Bios"},
+		Profile: {"Performance", "Balanced", "PowerSaving", "Custom"}, "BootMode": {"Uefi", "Bios"},
 	}
 	b.present = Object{Delay: 60.0, Prefetch: true, "SHA256SetupPassword": PasswordHash, "SetupKey": SetupKey}
 	entries := []Object{
@@ -102,6 +106,32 @@ func (r *Server) addBIOS() {
 	if r.kind == personality.IDRAC {
 		r.Add(r.jobsPath(), "JID_0", Object{"Name": "Job", "JobType": "BIOSConfiguration", "JobState": "Completed"})
 	}
+}
+
+// AddGovernor adds the setting Governor, and the dependencies by which Profile locks it.
+func (r *Server) AddGovernor() {
+	b := &r.bios
+	b.present[Governor] = b.present[Profile]
+	var dependencies []Object
+	for i, profile := range b.allowed[Profile] {
+		from := Object{
+			"MapFromAttribute": Profile, "MapFromProperty": "CurrentValue", "MapFromCondition": "EQU", "MapFromValue": profile,
+		}
+		d := Object{
+			"MapFrom": []Object{from}, "MapToAttribute": Governor, "MapToProperty": "CurrentValue", "MapToValue": profile,
+		}
+		if b.displayNames {
+			from["MapFromValue"] = fmt.Sprint(i)
+		}
+		if profile == "Custom" {
+			from["MapFromCondition"], d["MapToProperty"], d["MapToValue"] = "NEQ", "ReadOnly", true
+		}
+		dependencies = append(dependencies, Object{"Type": "Map", "DependencyFor": Governor, "Dependency": d})
+	}
+	entries := r.Resources[RegistryPath]["RegistryEntries"].(Object)
+	entries["Dependencies"] = dependencies
+	governor := Object{"AttributeName": Governor, "Type": "String", "ReadOnly": true}
+	entries["Attributes"] = append(entries["Attributes"].([]Object), governor)
 }
 
 // serveBIOS answers a request about the BIOS, and reports whether it was one.
@@ -175,9 +205,11 @@ func (r *Server) patchBIOS(w http.ResponseWriter, body []byte) {
 		When       struct{ ApplyTime string } `json:"@Redfish.SettingsApplyTime"`
 	}
 	_ = json.Unmarshal(body, &patch)
+	profile := cmp.Or(patch.Attributes[Profile], b.pending[Profile], b.present[Profile])
 	for name, value := range patch.Attributes {
 		allowed := b.allowed[name] == nil || slices.Contains(b.allowed[name], fmt.Sprint(value))
-		if name == AES || !allowed || reflect.TypeOf(value) != reflect.TypeOf(b.present[name]) {
+		isLocked := name == Governor && profile != "Custom"
+		if name == AES || isLocked || !allowed || reflect.TypeOf(value) != reflect.TypeOf(b.present[name]) {
 			refuse(w, http.StatusBadRequest, "The attribute "+name+" cannot have this value.")
 			return
 		}
@@ -214,6 +246,9 @@ func (r *Server) applyPending() {
 	}
 	maps.DeleteFunc(b.pending, func(name string, _ any) bool { return slices.Contains(b.dropped, name) })
 	maps.Copy(b.present, b.pending)
+	if b.present[Governor] != nil && b.present[Profile] != "Custom" {
+		b.present[Governor] = b.present[Profile]
+	}
 	b.job, b.pending = nil, Object{}
 	b.version++
 }
