@@ -49,6 +49,8 @@ type hardwareFlags struct {
 	api.ChangeOptions
 	parts, bios, baseline, outliers, refresh, fill bool
 	profile, baselineProfile                       string
+
+	hasShownFailures bool // --refresh has printed why BMCs were not read.
 }
 
 func newNodeHardware(a *app) *cobra.Command {
@@ -85,6 +87,7 @@ func newNodeHardware(a *app) *cobra.Command {
 		if err != nil || unread != nil && o.baselineProfile != "" {
 			return cmp.Or(err, unread)
 		}
+		o.hasShownFailures = unread != nil
 		return cmp.Or(a.runHardware(cmd, joinArgs(args), o), unread)
 	}
 	f := cmd.Flags()
@@ -156,7 +159,7 @@ func (a *app) listHardware(cmd *cobra.Command, nodes []api.NodeView, o hardwareF
 	})
 	r := a.listResult(fleet.ObjectNode, items, shown, nil)
 	r.table.fit = false // a serial number or a version is of no use if it is cut
-	if err := a.print(cmd, r); err != nil || o.refresh {
+	if err := a.print(cmd, r); err != nil || o.hasShownFailures {
 		return err
 	}
 	return printWarnings(cmd, inventoryWarnings(items)...)

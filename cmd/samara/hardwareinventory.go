@@ -69,7 +69,7 @@ func inventoryWarnings(items []listItem) []string {
 	for _, item := range items {
 		m := item.view.(nodeHardware).Machine
 		if m.BMCFailure != "" {
-			text := "the last reading of the BMC failed; to see why: samara node hardware NODES --refresh"
+			text := "the last reading of the BMC failed; to see why, name one node: samara node hardware NODE"
 			if len(items) == 1 {
 				text = "the last reading of the BMC failed: " + m.BMCFailure
 			}

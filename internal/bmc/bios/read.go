@@ -52,7 +52,8 @@ type State struct {
 	Registry      Registry
 }
 
-var errNoSettings = errors.New("it lists no BIOS settings now; most BMCs learn them when the machine boots")
+// ErrNoSettings means that a BMC offers BIOS settings, and has none to show before the machine's next boot.
+var ErrNoSettings = errors.New("it lists no BIOS settings now; most BMCs learn them when the machine boots")
 
 // Read reads the present and the pending settings of a machine, and its registry.
 func Read(ctx context.Context, r *redfish.Session, registries *RegistryCache) (State, error) {
@@ -61,7 +62,12 @@ func Read(ctx context.Context, r *redfish.Session, registries *RegistryCache) (S
 		return State{}, redfish.UnlessAbsent(err)
 	}
 	if len(present.Attributes) == 0 {
-		return State{}, errNoSettings
+		// Upstream OpenBMC has this resource only for an action. Without a settings object, nothing can be pending.
+		mayLearn := present.Attributes != nil || present.AttributeRegistry != ""
+		if mayLearn && (r.System.IsOff() || r.System.IsInPOST()) || present.Settings.SettingsObject.Path != "" {
+			return State{}, ErrNoSettings
+		}
+		return State{}, nil
 	}
 	next, err := readBIOSResource(ctx, r, present.Settings.SettingsObject)
 	if redfish.StatusOf(err) == http.StatusNotFound { // AMI has no settings object while no change is pending

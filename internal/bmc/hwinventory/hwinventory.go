@@ -4,6 +4,8 @@ package hwinventory
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc"
@@ -26,6 +28,7 @@ type Hardware struct {
 	UnreadKinds    []fleet.PartKind
 	UnreadSettings bool   // also Pending and Registry
 	Failure        string // the first reason for either; "" if they are only out of scope, or the machine is off
+	Withheld       bool   // The BMC does not offer what is unread, as without a license. Another try would not help.
 
 	// Off means that the machine was off. Some BMCs then list only a part of its GPUs, adapters, disks and firmware, so
 	// a part that is missing has not been removed for sure.
@@ -54,11 +57,12 @@ func Read(
 		if scope == Everything {
 			w := readParts(ctx, r)
 			h.Parts, h.UnreadKinds, h.Off = w.result(), w.unreadKinds(), w.off
-			err = cmp.Or(err, w.failed)
+			err = firstFault(err, w.failed)
 		}
 		if err == nil {
 			return nil
 		}
+		h.Withheld = isWithheld(err)
 		if err = redfish.ExplainInSession(m, err); h.UnreadSettings && len(h.Parts) == 0 {
 			return err
 		}
@@ -69,4 +73,22 @@ func Read(
 		return Hardware{}, err
 	}
 	return h, nil
+}
+
+// isWithheld reports whether an error means that a BMC does not offer a resource. Supermicro answers Forbidden if it
+// lacks a license.
+func isWithheld(err error) bool {
+	switch redfish.StatusOf(err) {
+	case http.StatusPaymentRequired, http.StatusForbidden, http.StatusMethodNotAllowed, http.StatusNotImplemented:
+		return true
+	}
+	return errors.Is(err, bios.ErrNoSettings)
+}
+
+// firstFault returns the first of two errors, but does not let a withheld resource hide another error.
+func firstFault(a, b error) error {
+	if isWithheld(a) && b != nil && !isWithheld(b) {
+		return b
+	}
+	return cmp.Or(a, b)
 }

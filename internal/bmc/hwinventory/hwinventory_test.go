@@ -124,7 +124,7 @@ func TestHardwareTellsErrorsFromAbsence(t *testing.T) {
 		"memory is busy":      {fail("~/Memory", 503), "[dimm]", false, true},
 		"the registry fails":  {fail(redfish.RegistryPath, 500), "[]", true, true},
 		"pending is unknown":  {fail("~/Bios/Settings", 500), "[]", true, true},
-		"no attributes":       {func(r *redfish.Server) { empty(r, "/Bios") }, "[]", true, true},
+		"no attributes":       {func(r *redfish.Server) { empty(r, "/Bios") }, "[]", false, false},
 		"no memory while on":  {func(r *redfish.Server) { empty(r, "/Memory") }, "[dimm]", false, true},
 		"off":                 {func(r *redfish.Server) { r.On = false }, "[]", false, false},
 		"off, and lists less": {func(r *redfish.Server) { r.On = false; empty(r, "/Storage") }, "[disk]", false, false},
@@ -147,6 +147,53 @@ func TestHardwareTellsErrorsFromAbsence(t *testing.T) {
 			isUnread := func(p fleet.Part) bool { return slices.Contains(h.UnreadKinds, p.Kind) }
 			if slices.ContainsFunc(h.Parts, isUnread) || h.UnreadSettings && len(h.Settings) > 0 {
 				t.Errorf("%+v has what it calls unread", h)
+			}
+		})
+	}
+}
+
+func TestHardwareTellsWhatIsWithheldFromWhatFails(t *testing.T) {
+	t.Parallel()
+	const firmware = "/redfish/v1/UpdateService/FirmwareInventory"
+	const (
+		none     = "unread false, withheld false"
+		withheld = "unread true, withheld true"
+		failed   = "unread true, withheld false"
+	)
+	empty, next := redfish.Object{}, redfish.Object{"SettingsObject": redfish.Link("/next")}
+	for name, c := range map[string]struct {
+		bios redfish.Object // in place of the usual resource
+		off  bool
+		fail map[string]int
+		want string
+	}{
+		"upstream OpenBMC":         {bios: empty, want: none},
+		"upstream OpenBMC, off":    {bios: empty, off: true, want: none},
+		"an empty list":            {bios: redfish.Object{"Attributes": empty}, want: none},
+		"an empty list, off":       {bios: redfish.Object{"Attributes": empty}, off: true, want: withheld},
+		"only a settings object":   {bios: redfish.Object{"@Redfish.Settings": next}, want: withheld},
+		"no license":               {fail: map[string]int{"~/Bios": 403, firmware: 403}, want: withheld},
+		"not implemented":          {fail: map[string]int{"~/Bios": 501}, want: withheld},
+		"no pending settings":      {fail: map[string]int{"~/Bios/SD": 403}, want: withheld},
+		"no registry":              {fail: map[string]int{redfish.RegistryPath: 405}, want: withheld},
+		"only no firmware":         {fail: map[string]int{firmware: 403}, want: "unread false, withheld true"},
+		"an internal error":        {fail: map[string]int{"~/Bios": 500}, want: failed},
+		"no license, and an error": {fail: map[string]int{"~/Bios": 403, firmware: 403, "~/Memory": 500}, want: failed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := bmctest.RunningServer(t, personality.Supermicro)
+			r.On = !c.off
+			if c.bios != nil {
+				r.Put(r.System+"/Bios", maps.Clone(c.bios))
+			}
+			for path, status := range c.fail {
+				r.Fail["GET "+strings.Replace(path, "~", r.System, 1)] = status
+			}
+			h := readHardware(t, r, Everything)
+			got := fmt.Sprintf("unread %t, withheld %t", h.UnreadSettings, h.Withheld)
+			if got != c.want || (h.Failure == "") != (c.want == none) {
+				t.Errorf("got %s with the failure %q, want %s", got, h.Failure, c.want)
 			}
 		})
 	}

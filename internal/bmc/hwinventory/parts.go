@@ -89,7 +89,7 @@ func readParts(ctx context.Context, r *redfish.Session) *partsWalk {
 // check marks kinds as unread, unless err is nil.
 func (w *partsWalk) check(err error, kinds ...fleet.PartKind) {
 	if err != nil {
-		w.unread, w.failed = append(w.unread, kinds...), cmp.Or(w.failed, err)
+		w.unread, w.failed = append(w.unread, kinds...), firstFault(w.failed, err)
 	}
 }
 
@@ -181,10 +181,13 @@ func (w *partsWalk) readFirmware(ctx context.Context, manager redfish.Component)
 	if len(entries) == 0 { // No machine loses all its firmware, but a BMC that has just started may not list it yet.
 		w.unread = append(w.unread, fleet.PartFirmware)
 	}
+	first := len(w.parts)
 	for _, c := range entries {
 		slot, name := c.ID(), nameExtras().ReplaceAllString(c.Name, "")
 		if _, device, ok := strings.Cut(slot, "__"); ok { // Dell has the version before it
 			slot = device
+		} else if versionHash.MatchString(slot) && genericName.MatchString(name) { // OpenBMC, as in "Host image"
+			slot = cmp.Or(c.Description, slot)
 		} else if _, err := strconv.Atoi(slot); err == nil { // HPE numbers the entries anew when one is added
 			slot = strings.TrimSuffix(name+", "+c.Oem.Hpe.DeviceContext, ", ")
 		}
@@ -202,6 +205,7 @@ func (w *partsWalk) readFirmware(ctx context.Context, manager redfish.Component)
 			w.add(fleet.Part{Kind: fleet.PartBIOS, Firmware: c.Version})
 		}
 	}
+	dropRandomNumbers(w.parts[first:])
 }
 
 func (w *partsWalk) readProcessors(ctx context.Context, chassis redfish.Component) {

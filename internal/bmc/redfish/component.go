@@ -15,8 +15,8 @@ import (
 // A Component is any resource that describes a part, or that links to parts. Each schema has some of the properties.
 type Component struct {
 	Link
-	Name, Manufacturer, Model, PartNumber, SerialNumber        string
-	FirmwareVersion, FirmwarePackageVersion, Revision, Version string
+	Name, Description, Manufacturer, Model, PartNumber, SerialNumber string
+	FirmwareVersion, FirmwarePackageVersion, Revision, Version       string
 
 	Status                     struct{ State string }
 	Location, PhysicalLocation struct{ PartLocation struct{ ServiceLabel string } }

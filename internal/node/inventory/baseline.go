@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/bios"
+	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -95,14 +96,15 @@ func (m Machine) CheckFirmware(want map[string]string) (all Differences) {
 	}
 	versions := m.Firmware()
 	for name, version := range want {
-		others := slices.DeleteFunc(slices.Clone(versions[name]), func(have string) bool { return have == version })
+		found := versionsOf(versions, name, version)
+		others := slices.DeleteFunc(slices.Clone(found), func(have string) bool { return have == version })
 		d := Difference{Setting: SettingFirmware, Name: name, Want: version, Have: strings.Join(others, ", ")}
 		switch {
 		case len(versions) == 0:
 			d.Unknown = "no firmware version of the machine is known"
-		case len(versions[name]) == 0 && m.BMC.parts == nil:
+		case len(found) == 0 && m.BMC.parts == nil:
 			d.Unknown = "the agent has found none of that name, and no BMC has been read" + suggest(name, versions)
-		case len(versions[name]) == 0:
+		case len(found) == 0:
 			d.Unknown = "the machine has none of that name" + suggest(name, versions)
 		case len(others) == 0:
 			continue
@@ -110,6 +112,22 @@ func (m Machine) CheckFirmware(want map[string]string) (all Differences) {
 		all = append(all, d)
 	}
 	return byName(all)
+}
+
+// versionsOf returns the versions that a machine has of the firmware in an entry of a baseline, sorted.
+func versionsOf(versions map[string][]string, name, want string) (found []string) {
+	if exact, exists := versions[name]; exists {
+		return exact
+	}
+	for other, all := range versions {
+		for _, version := range all {
+			if hwinventory.IsSameFirmware(name, want, other, version) {
+				found = append(found, version)
+			}
+		}
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
 }
 
 // CheckBIOS compares m with BIOS settings. isReadable is whether its BMC speaks Redfish.
@@ -126,6 +144,8 @@ func (m Machine) CheckBIOS(want map[string]string, isReadable bool) (all Differe
 			d.Unknown = "BIOS settings need a BMC address and the driver redfish"
 		case m.BMC.settings == nil:
 			d.Unknown = cmp.Or(m.BMC.Attempt.Failure, "the BMC has not been read yet")
+		case len(settings) == 0:
+			d.Unknown = "the BMC offers no BIOS settings by Redfish"
 		default:
 			d.Unknown = "the BIOS has none of that name" + suggest(name, settings)
 		}
@@ -185,11 +205,11 @@ func CopyBaseline(state fleet.State, node, profile string, machines Machines) (f
 	}
 	p = p.WithoutSecrets()
 	p.Firmware = firmware
-	if m.BMC.settings != nil {
+	if len(m.Settings()) > 0 {
 		p.BIOS = settings
 	} else {
 		warnings = append(warnings, "no BIOS setting of "+node+" is known, so only firmware versions were copied; "+
-			"BIOS settings need the driver redfish")
+			"BIOS settings need the driver redfish, and a BMC that offers them")
 	}
 	return fleet.Edit{Puts: []fleet.Object{{Profile: &p}}}, warnings, nil
 }

@@ -232,6 +232,47 @@ func TestChangesOfAMachine(t *testing.T) {
 	}
 }
 
+func TestFirmwareIsFoundByAnEarlierName(t *testing.T) {
+	for name, c := range map[string]struct {
+		stored, found, version string
+		want                   string // the status by the stored baseline, and the changes
+	}{
+		"a random number":        {"CPLD_4711", "CPLD", "1", "matches []"},
+		"a number of one digit":  {"CPLD", "CPLD_7", "1", "matches []"},
+		"a hash":                 {"0a1b2c3d", "Host image", "1", "matches []"},
+		"a hash of digits":       {"Software Inventory", "Host image", "1", "matches []"},
+		"an update":              {"CPLD_4711", "CPLD", "2", "differs [firmware CPLD changed from 1 to 2]"},
+		"another index":          {"GPU_0", "GPU_1", "1", "unchecked [firmware GPU_0 was removed"},
+		"a hash of other things": {"0a1b2c3d", "Host image", "2", "unchecked [firmware 0a1b2c3d was removed"},
+	} {
+		s := newSite(t, 1)
+		read := func(name, version string) []Change {
+			part := fleet.Part{Kind: fleet.PartFirmware, Slot: name, Model: name, Firmware: version}
+			return s.bmcAnswers("n1", hwinventory.Hardware{Parts: []fleet.Part{part}}, nil)
+		}
+		s.setBaseline(fleet.Settings{Firmware: map[string]string{c.stored: "1"}})
+		read(c.stored, "1")
+		changes := read(c.found, c.version)
+		got := fmt.Sprint(s.Assess().StatusOf("n1"), " ", textsOf(changes))
+		if parts := s.Machine("n1").Parts(); !strings.HasPrefix(got, c.want) || len(parts) != 1 {
+			t.Errorf("%s: got %s with the parts %v, want %s", name, got, parts, c.want)
+		}
+	}
+}
+
+func TestABaselineFromABMCWithoutSettingsKeepsThoseOfTheProfile(t *testing.T) {
+	s := newSite(t, 1)
+	s.bmcAnswers("n1", hwinventory.Hardware{Parts: partsOf("n1")}, nil)
+	s.setBaseline(fleet.Settings{BIOS: map[string]string{"SMT": "On"}})
+	edit, warnings, err := CopyBaseline(s.state, "n1", "compute", s.Machine)
+	if err != nil || len(warnings) != 1 || edit.Puts[0].Profile.BIOS["SMT"] != "On" {
+		t.Errorf("got %+v, %q, %v; want SMT and a warning", edit, warnings, err)
+	}
+	if got := s.Assess().Differences["n1"].String(); !strings.HasSuffix(got, "offers no BIOS settings by Redfish") {
+		t.Errorf("the node differs by %s", got)
+	}
+}
+
 func TestDrivesBehindARAIDControllerComeFromTheBMC(t *testing.T) {
 	s := newSite(t, 1)
 	s.agentFinds("n1", with(disk, func(p *fleet.Part) { p.Model = "RAID volume" }))

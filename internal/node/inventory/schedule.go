@@ -42,6 +42,9 @@ type Attempt struct {
 	Failure  string `json:"failure,omitempty"`  // why not everything was read
 	Failed   bool   `json:"failed,omitempty"`   // the BIOS settings were not
 	Rejected bool   `json:"rejected,omitempty"` // the BMC has not accepted the password
+
+	// Withheld means that the BMC has withheld the BIOS settings from the last request for everything, and ever since.
+	Withheld bool `json:"withheld,omitempty"`
 }
 
 // A Request is what is to be read from the BMC of a node, and how the node was before that.
@@ -62,12 +65,12 @@ func NewRequest(n fleet.Node, m Machine, b fleet.Boot, scope hwinventory.Scope) 
 func (q Request) attempt(last Attempt, found hwinventory.Hardware, err error, now time.Time) Attempt {
 	a := Attempt{Login: Login(q.bmc), Boot: q.boot, Ended: now, Failure: found.Failure, Failed: found.UnreadSettings}
 	if last.Login == a.Login {
-		a.Surveyed = last.Surveyed
+		a.Surveyed, a.Withheld = last.Surveyed, last.Withheld && (err != nil || found.UnreadSettings)
 	}
 	if err != nil {
 		a.Failure, a.Failed, a.Rejected = err.Error(), true, errors.Is(err, bmc.ErrRejected)
 	} else if q.Scope == hwinventory.Everything {
-		a.Surveyed = now
+		a.Surveyed, a.Withheld = now, found.Withheld && found.UnreadSettings
 	}
 	if len(q.bmc.Password) > 0 { // viewers read the failure, and a BMC may repeat the password
 		a.Failure = strings.ReplaceAll(a.Failure, string(q.bmc.Password), "***")

@@ -156,12 +156,35 @@ func (s *Store) RecordBMC(q Request, found hwinventory.Hardware, err error) []Ch
 	}
 	r.At = now
 	if q.Scope == hwinventory.Everything {
+		old = old.withFirmwareNames(found.Parts)
 		r.setParts(old.completed(found))
 	}
 	if !found.UnreadSettings {
 		r.settings, r.registry, r.Pending = newShared(found.Settings), newShared(found.Registry), found.Pending
 	}
 	return s.replace(old, r)
+}
+
+// withFirmwareNames returns r with the names that its firmware has among the parts of a new reading.
+func (r Reading) withFirmwareNames(found []fleet.Part) Reading {
+	has := func(parts []fleet.Part, p fleet.Part) bool {
+		return slices.ContainsFunc(parts, func(q fleet.Part) bool { return q.Kind == p.Kind && q.Slot == p.Slot })
+	}
+	parts := r.allParts()
+	for i, old := range parts {
+		if old.Kind != fleet.PartFirmware || has(found, old) {
+			continue
+		}
+		at := slices.IndexFunc(found, func(p fleet.Part) bool {
+			isSame := p.Kind == old.Kind && hwinventory.IsSameFirmware(old.Slot, old.Firmware, p.Slot, p.Firmware)
+			return isSame && !has(parts, p)
+		})
+		if at >= 0 {
+			parts[i].Slot, parts[i].Model = found[at].Slot, found[at].Model
+			r.setParts(parts, r.parts.get().Unread)
+		}
+	}
+	return r
 }
 
 // completed returns the parts of a new reading with those of r that it may have overlooked, and the kinds that neither
