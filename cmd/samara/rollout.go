@@ -117,6 +117,8 @@ model, read the result back, and by default pause at the first failure.`,
 	completeFlag(cmd, "method", fixedWords(fleet.Methods()...))
 	f.BoolVar(&q.BIOS, "bios", false, "write the BIOS settings of the nodes' baselines")
 	f.StringVar(&q.Firmware, "firmware", "", "run this `command` on nodes whose firmware differs from their baselines")
+	f.IntSliceVar(&q.SuccessStatuses, "success-status", nil,
+		"with --firmware, the exit `statuses` beside 0 that mean success, such as 2,6 for Dell's update packages")
 	f.StringArrayVar(&q.Only, "only", nil,
 		"with --bios or --firmware, look only at the entry with this `name` (repeatable)")
 	refuseEmpty(cmd, "firmware", "only")

@@ -134,6 +134,7 @@ func (q RolloutRequest) Command(why string) string {
 	for _, name := range q.Only {
 		args = append(args, "--only", name)
 	}
+	add(len(q.SuccessStatuses) > 0, "--success-status", q.joinStatuses(","))
 	add(q.Timeout != 0 && q.Timeout != DefaultTimeout, "--timeout", q.Timeout.String())
 	add(q.Rollback, "--rollback")
 	add(q.NoPrefetch, "--no-prefetch")

@@ -1,6 +1,10 @@
 package rollout
 
 import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -17,6 +21,40 @@ func firmwareKind() Kind {
 	k := updateKind("firmware")
 	k.prepare = (*turn).awaitFlashable
 	return k
+}
+
+// maxSuccessStatus is the last exit status that is a program's own. With the higher ones, a shell reports that a
+// program could not run or was killed.
+const maxSuccessStatus = 125
+
+// flashCommand returns the command that agents run. They take only the status 0 for success, so the shell maps the
+// others to it. That way, the running agents of earlier releases obey too.
+func (q RolloutRequest) flashCommand() string {
+	if len(q.SuccessStatuses) == 0 {
+		return q.Firmware
+	}
+	return fmt.Sprintf("/bin/sh -c '%s'; s=$?; case $s in %s) s=0;; esac; exit $s",
+		strings.ReplaceAll(q.Firmware, "'", `'\''`), q.joinStatuses("|"))
+}
+
+func (q RolloutRequest) joinStatuses(separator string) string {
+	var texts []string
+	for _, status := range q.SuccessStatuses {
+		texts = append(texts, strconv.Itoa(status))
+	}
+	return strings.Join(texts, separator)
+}
+
+func (q RolloutRequest) checkStatuses() error {
+	switch all := q.SuccessStatuses; {
+	case len(all) == 0:
+	case q.Firmware == "":
+		return fmt.Errorf("%w rollout: --success-status needs --firmware", fleet.ErrInvalid)
+	case slices.Min(all) < 0 || slices.Max(all) > maxSuccessStatus:
+		return fmt.Errorf("%w --success-status %.80s: want numbers from 0 to %d; a higher one means that the command "+
+			"could not run or was killed", fleet.ErrInvalid, q.joinStatuses(","), maxSuccessStatus)
+	}
+	return nil
 }
 
 // awaitFlashable returns complete if a node can update its firmware now. Only the boot that the log names gets the

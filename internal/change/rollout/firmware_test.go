@@ -1,6 +1,12 @@
 package rollout
 
-import "testing"
+import (
+	"fmt"
+	"os/exec"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+)
 
 func TestFirmwareIsUpdatedOnlyInABootThatIsUpAndChecked(t *testing.T) {
 	play(t, nextTurn, `
@@ -34,4 +40,33 @@ func TestAFirmwareUpdateEndsWithTheNextBoot(t *testing.T) {
 		firmware, boots, in flash => wake c1
 		firmware c1 c2, in flash, flashes, after 11m, wave, c2 in done, +10m => -
 	`)
+}
+
+func TestTheShellOfANodeMapsTheStatusesOfSuccess(t *testing.T) {
+	dell, hpe := []int{2, 6}, []int{1}
+	l := newUpdateLab(t, fleet.Settings{})
+	for name, c := range map[string]struct {
+		command  string
+		statuses []int
+		want     string
+	}{
+		"Dell needs a reboot":        {"exit 2", dell, "<nil>"},
+		"Dell has begun one":         {"exit 6", dell, "<nil>"},
+		"Dell has failed":            {"exit 1", dell, "exit status 1"},
+		"HPE needs a reboot":         {"exit 1", hpe, "<nil>"},
+		"HPE has done nothing":       {"exit 2", hpe, "exit status 2"},
+		"fwupd has nothing to do":    {"exit 2", nil, "exit status 2"},
+		"plain success":              {"true", dell, "<nil>"},
+		"quotes, exec and a comment": {"true\nexec sh -c 'exit 2' # it's done", dell, "<nil>"},
+		"a missing program":          {"/nonexistent/update", dell, "exit status 127"},
+		"a killed program":           {"kill -KILL $$", dell, "exit status 137"},
+	} {
+		plan, _, err := l.plan(RolloutRequest{Firmware: c.command, SuccessStatuses: c.statuses})
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if got := fmt.Sprint(exec.Command("/bin/sh", "-c", plan.Update.Flash).Run()); got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
 }

@@ -41,6 +41,9 @@ type RolloutRequest struct {
 	Firmware string   `json:"firmware,omitempty"`
 	Only     []string `json:"only,omitempty"`  // the entries of the baselines to look at; default: all
 	Shown    string   `json:"shown,omitempty"` // needed for such a rollout; its dry run has it in description.request
+
+	// SuccessStatuses are the exit statuses beside 0 with which the command in Firmware has succeeded.
+	SuccessStatuses []int `json:"success_statuses,omitempty"`
 }
 
 // The defaults of a RolloutRequest.
@@ -112,6 +115,9 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 	p := &planner{Cluster: c, selectNodes: selectNodes}
 	name, err := p.setTarget(q)
 	if err != nil {
+		return fleet.Rollout{}, err
+	}
+	if err := q.checkStatuses(); err != nil {
 		return fleet.Rollout{}, err
 	}
 	if len(q.Only) > 0 {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/inventory"
@@ -69,7 +70,7 @@ func (c Cluster) PlanUpdate(
 	}
 	plan = fleet.Rollout{
 		Name:    cmp.Or(q.Name, fmt.Sprintf("%s-%d", p.setting, c.State.Revision())),
-		Update:  &fleet.Update{Flash: q.Firmware, Changes: p.changes, Rollback: q.Rollback},
+		Update:  &fleet.Update{Flash: q.flashCommand(), Changes: p.changes, Rollback: q.Rollback},
 		Method:  cmp.Or(q.Method, fleet.MethodReboot),
 		Timeout: cmp.Or(q.Timeout, DefaultTimeout),
 	}
@@ -98,6 +99,9 @@ func (p *updatePlanner) collect() (nodes []string, err error) {
 	case q.BIOS && !p.State.WritesBIOS():
 		return nil, fmt.Errorf("%w rollout: this cluster does not write BIOS settings; "+
 			"to switch that on: samara cluster set --bios-write on", fleet.ErrInvalid)
+	}
+	if err := p.q.checkStatuses(); err != nil {
+		return nil, err
 	}
 	selected, err := p.existing(p.selectNodes(p.q.Select))
 	if err != nil {
@@ -145,7 +149,7 @@ func (p *updatePlanner) add(n fleet.Node) (changes bool, err error) {
 			continue
 		}
 		if err := m.Registry().Check(d.Name, d.Want); p.q.BIOS && err != nil {
-			return false, fmt.Errorf("%w baseline of %s, by the registry of its BMC: %w", fleet.ErrInvalid, n.Name, err)
+			return false, errByRegistry(n.Name, err)
 		}
 		change.From[d.Name], change.To[d.Name] = d.Have, d.Want
 	}
@@ -159,10 +163,27 @@ func (p *updatePlanner) add(n fleet.Node) (changes bool, err error) {
 	if len(change.To) == 0 {
 		return false, nil
 	}
+	var effects bios.Effects
+	if p.q.BIOS {
+		if effects, err = m.Registry().EffectsOf(m.Settings(), want); err != nil {
+			return false, errByRegistry(n.Name, err)
+		}
+	}
+	for name, value := range effects.Forced { // A person must see these too, and a rollback must restore them.
+		change.From[name], change.To[name] = m.Settings()[name], value
+	}
 	if why := p.obstacleTo(n, m, change); why != "" {
 		note("left out; " + why)
 		p.leftOut = true
 		return false, nil
+	}
+	if len(effects.Doubtful) > 0 {
+		note("the new settings lock " + phrase.List(effects.Doubtful, maxGroups) + " at values that the BMC does not " +
+			"name; a locked setting is not written, and the node fails if that setting still differs after the reboot")
+	}
+	if !p.q.BIOS && m.BMC.Attempt.Withheld {
+		note("the BMC does not show the BIOS settings, so the reboot applies any that are pending there, unchecked; " +
+			"to see why: samara node hardware NODE")
 	}
 	key := fmt.Sprintf("%q %q", change.From, change.To)
 	if _, known := p.changeAt[key]; !known {
@@ -171,6 +192,10 @@ func (p *updatePlanner) add(n fleet.Node) (changes bool, err error) {
 	alike := &p.changes[p.changeAt[key]]
 	alike.Nodes = append(alike.Nodes, n.Name)
 	return true, nil
+}
+
+func errByRegistry(node string, err error) error {
+	return fmt.Errorf("%w baseline of %s, by the registry of its BMC: %w", fleet.ErrInvalid, node, err)
 }
 
 // obstacleTo returns why a resolved node cannot get a change now, or "".

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 )
 
@@ -16,6 +17,16 @@ func TestAnUpdateIsPlannedForWhatDiffersAndCanBeChanged(t *testing.T) {
 	steps := func(text string) func(*scenario, *updateLab) { return func(s *scenario, _ *updateLab) { s.do(text) } }
 	read := func(edit func(*hwinventory.Hardware)) func(*scenario, *updateLab) {
 		return func(_ *scenario, l *updateLab) { l.read("c1", edit) }
+	}
+	preset := func(forces string) func(*scenario, *updateLab) { // NUMA=Off locks SMT, and gives it a value
+		return func(s *scenario, l *updateLab) {
+			s.do("set bios.NUMA=Off")
+			when := []bios.LockCondition{{{Setting: "NUMA", Operator: "EQU", Value: "Off"}}}
+			lock := bios.Lock{When: when, Forces: map[string][]bios.LockCondition{forces: when}}
+			l.read("c1", func(h *hwinventory.Hardware) {
+				h.Settings["NUMA"], h.Registry = "On", bios.Registry{"NUMA": {}, "SMT": {Lock: lock}}
+			})
+		}
 	}
 	const onlyOne = "want only one of"
 	for name, c := range map[string]struct {
@@ -39,6 +50,15 @@ func TestAnUpdateIsPlannedForWhatDiffersAndCanBeChanged(t *testing.T) {
 		"a running update": {steps("health flash.running"), "firmware=x", "still running"},
 		"an old agent":     {steps("health parts="), "bios", "[[c1]]"},
 		"a degraded node":  {steps("degraded, c[1-2] reports image=debian:1"), "bios select=c[1-2]", "[[c2] [c1]]"},
+
+		"a lock at the wanted value": {preset("Off"), "bios", "map[NUMA:Off SMT:Off]}] [c1: without"},
+		"a lock at another value":    {preset("On"), "bios", "of its BMC: SMT is locked at On while NUMA is Off"},
+		"a lock at an unknown value": {preset(""), "bios", "c1: the new settings lock SMT at values"},
+		"a side effect of a lock":    {preset("Auto"), "bios only=NUMA", "map[NUMA:On SMT:On] map[NUMA:Off SMT:Auto]"},
+		"a BMC that withholds settings": {
+			read(func(h *hwinventory.Hardware) { h.UnreadSettings, h.Withheld = true, true }),
+			"firmware=x", "[c1: the BMC does not show the BIOS settings",
+		},
 		"a pending setting with the name of a part": {
 			read(func(h *hwinventory.Hardware) { h.Pending = map[string]string{"bios": "2"} }), "firmware=x", "are pending",
 		},

@@ -77,7 +77,8 @@ func (h *Hardware) record(node string, changes []inventory.Change) {
 	}
 }
 
-// read asks the BMC of a node, and stores the result. The error says why it has not read everything.
+// read asks the BMC of a node, and stores the result. The error says why it has not read everything that the BMC
+// offers, or why it has read nothing.
 func (h *Hardware) read(ctx context.Context, node string, scope hwinventory.Scope) error {
 	state := h.Store.State()
 	n, err := state.Resolve(node)
@@ -93,7 +94,7 @@ func (h *Hardware) read(ctx context.Context, node string, scope hwinventory.Scop
 		return ctx.Err()
 	}
 	h.record(node, h.Inventory.RecordBMC(q, found, err))
-	if failure := h.Inventory.Machine(node).BMC.Attempt.Failure; failure != "" {
+	if failure := h.Inventory.Machine(node).BMC.Attempt.Failure; failure != "" && !found.Withheld {
 		return errors.New(failure)
 	}
 	return nil
@@ -241,9 +242,11 @@ func (h *Hardware) writeBIOS(ctx context.Context, node string, c fleet.UpdateCha
 	return resultOf(node, "", err)
 }
 
+// checkPending passes a node whose BMC is known to withhold its BIOS settings, since the plan has warned of that.
 func (h *Hardware) checkPending(ctx context.Context, node string) power.Result {
-	if err := h.read(ctx, node, hwinventory.BIOSOnly); err != nil {
-		return resultOf(node, "", fmt.Errorf("it is not known whether BIOS settings are pending: %w", err))
+	if err := h.read(ctx, node, hwinventory.BIOSOnly); err != nil && !h.Inventory.Machine(node).BMC.Attempt.Withheld {
+		return resultOf(node, "", fmt.Errorf("it is not known whether BIOS settings are pending: %w; if the BMC never "+
+			"shows them, abort the rollout, run samara node hardware %s --refresh, and start again", err, node))
 	}
 	if pending := h.Inventory.Machine(node).BMC.Pending; len(pending) > 0 {
 		return resultOf(node, rollout.Refused, fmt.Errorf("its reboot would apply pending BIOS settings: %s; "+
