@@ -10,7 +10,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
+	"github.com/therootcompany/xz"
 )
 
 type readCloser struct {
@@ -31,6 +31,9 @@ func decompress(in io.Reader) (readCloser, error) {
 	if z != nil {
 		plain = bufio.NewReaderSize(readerFunc(func(p []byte) (int, error) {
 			n, err := z.Read(p)
+			if isPadding(err) {
+				err = io.EOF
+			}
 			return n, raw.describe(err)
 		}), detectLength)
 	} else {
@@ -49,31 +52,42 @@ func decompress(in io.Reader) (readCloser, error) {
 	return readCloser{plain, z}, nil
 }
 
+// maxWindow bounds the memory of a decompressor, in bytes. It is the window of zstd --long=30.
+const maxWindow = 1 << 30
+
 // newDecompressor returns nil for a stream that is not compressed.
 func newDecompressor(in *bufio.Reader) (io.ReadCloser, error) {
 	head, err := in.Peek(6)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	const maxWindow = 512 << 20 // of zstd --long=29
+	// pzstd begins with a skippable frame (RFC 8878, section 3.1.2).
+	skippable := len(head) > 0 && head[0]&0xf0 == 0x50 && bytes.HasPrefix(head[1:], []byte{0x2a, 0x4d, 0x18})
 	switch {
 	case len(head) == 0:
 		return nil, errors.New("the tar is empty")
 	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
 		return gzip.NewReader(in)
-	case bytes.HasPrefix(head, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		z, err := zstd.NewReader(in, zstd.WithDecoderMaxWindow(maxWindow))
+	case bytes.HasPrefix(head, []byte{0x28, 0xb5, 0x2f, 0xfd}), skippable:
+		z, err := zstd.NewReader(in, zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(maxWindow))
 		if err != nil {
 			return nil, err
 		}
 		return z.IOReadCloser(), nil
 	case bytes.HasPrefix(head, []byte("\xfd7zXZ\x00")):
-		z, err := xz.NewReader(in)
+		z, err := xz.NewReader(in, maxWindow)
 		return io.NopCloser(z), err
 	case bytes.HasPrefix(head, []byte("BZh")):
 		return io.NopCloser(bzip2.NewReader(in)), nil
 	}
 	return nil, nil
+}
+
+// isPadding reports whether a decompressor has found no further stream after a complete one, as when bsdtar has padded
+// its output with zeros. If a part of the tar is missing for that reason, ReadTar notices it.
+func isPadding(err error) bool {
+	return errors.Is(err, gzip.ErrHeader) || errors.Is(err, zstd.ErrMagicMismatch) ||
+		errors.Is(err, bzip2.StructuralError("bad magic value in continuation file"))
 }
 
 // A rawReader remembers why reading a compressed stream failed.
@@ -90,6 +104,8 @@ func (r *rawReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+const importPipe = "samara image import - NAME"
+
 // describe tells errors of the decompression from those of the stream.
 func (r *rawReader) describe(err error) error {
 	switch {
@@ -97,6 +113,12 @@ func (r *rawReader) describe(err error) error {
 		return err
 	case r.failed != nil:
 		return r.failed
+	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
+		return fmt.Errorf("it needs more than %d GiB of memory to unpack: zstd -dc --long=31 FILE | %s",
+			maxWindow>>30, importPipe)
+	case errors.Is(err, xz.ErrMemlimit), errors.Is(err, xz.ErrOptions):
+		return fmt.Errorf("it needs a filter that only xz has, or more than %d GiB of memory: xz -dc FILE | %s",
+			maxWindow>>30, importPipe)
 	}
 	return fmt.Errorf("the compressed data is damaged: copy or make it again: %w", err)
 }
@@ -132,6 +154,8 @@ func detectFormat(head []byte) error {
 		{510, "\x55\xaa", "a disk image", convert},
 		{32, "SIF_MAGIC", "an Apptainer image", "apptainer build --sandbox DIR FILE, and import DIR"},
 		{0, "070701", "a cpio archive", "cpio -idm -D DIR <FILE, and import DIR"},
+		{0, "\x5d\x00\x00", "compressed with lzma", "xz -dc FILE | " + importPipe},
+		{0, "\x04\x22\x4d\x18", "compressed with lz4", "lz4 -dc FILE | " + importPipe},
 		{0, "PK\x03\x04", "a zip archive", "unzip -d DIR FILE, and import DIR"},
 	} {
 		if has(f.at, f.mark) {
