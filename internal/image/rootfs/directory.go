@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -120,11 +121,21 @@ func (r *directoryReader) readEntries(ctx context.Context, name string, dir *Fil
 	return nil
 }
 
-// Xattrs returns the extended attributes of the file at a path, without those that a squashfs cannot store.
-func Xattrs(path string) (map[string]string, error) {
-	var f File
-	err := f.readXattrs(path)
-	return f.Xattrs, err
+// Attributes are what is kept of a file's mode and extended attributes.
+type Attributes struct {
+	Mode    int64             // gives nobody more than the file's ACL did
+	Xattrs  map[string]string // without those that a squashfs cannot store
+	LostACL bool
+}
+
+// ReadAttributes returns the attributes of the file that a path leads to. mode is the one that it has on disk.
+func ReadAttributes(name string, mode int64) (Attributes, error) {
+	f := File{Mode: mode}
+	target, err := filepath.EvalSymlinks(name)
+	if err == nil {
+		err = f.readXattrs(target)
+	}
+	return Attributes{f.Mode, f.Xattrs, f.lostXattrs}, err
 }
 
 // readXattrs sets the extended attributes of the file at a path.

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // An Entry is one name in a tar. Exactly one of File and Target is set.
@@ -140,6 +142,9 @@ func newEntry(h *tar.Header) (Entry, error) {
 		if ok {
 			f.setXattr(xattr, value)
 		}
+		if key == aclRecord {
+			f.dropACL(parseACLText(value))
+		}
 		f.lostXattrs = f.lostXattrs || strings.HasPrefix(key, "SCHILY.acl.")
 		e.sparse = e.sparse || strings.HasPrefix(key, "GNU.sparse.")
 	}
@@ -149,8 +154,12 @@ func newEntry(h *tar.Header) (Entry, error) {
 
 const xattrRecord = "SCHILY.xattr."
 
-// setXattr sets an extended attribute, unless a squashfs cannot store it: POSIX ACLs, for example.
+// setXattr sets an extended attribute, unless a squashfs cannot store it: POSIX ACLs, for example. The mode must be
+// set already.
 func (f *File) setXattr(name, value string) {
+	if name == aclXattr {
+		f.dropACL(parseACLXattr(value))
+	}
 	prefix, rest, _ := strings.Cut(name, ".")
 	if prefix != "user" && prefix != "trusted" && prefix != "security" || rest == "" || strings.Contains(name, "=") {
 		f.lostXattrs = true
@@ -211,8 +220,9 @@ func (f *File) Header(name string) *tar.Header {
 
 // Size returns the total size of the files that WriteTar writes, and a warning if some had extended attributes that are lost.
 func (t *Tree) Size() (total int64, warning string) {
-	seen, lost := map[*File]bool{}, 0
-	_ = t.walk(func(_ string, f *File) error {
+	seen := map[*File]bool{}
+	var lost, narrowed []string
+	_ = t.walk(func(name string, f *File) error {
 		if !seen[f] {
 			total += f.Size
 		}
@@ -220,12 +230,19 @@ func (t *Tree) Size() (total int64, warning string) {
 			seen[f] = true
 		}
 		if f.lostXattrs {
-			lost++
+			lost = append(lost, "/"+name)
+		}
+		if f.narrowed {
+			narrowed = append(narrowed, fmt.Sprintf("/%s (%04o)", name, f.Mode))
 		}
 		return nil
 	})
-	if lost > 0 {
-		warning = fmt.Sprintf("%d files lose POSIX ACLs or other extended attributes that a squashfs cannot hold", lost)
+	if lost != nil {
+		warning = "these files lose ACLs or other extended attributes that a squashfs cannot hold: " +
+			phrase.List(lost, 5) + "; use groups, or let nodes set the ACLs with tmpfiles.d(5)"
+	}
+	if narrowed != nil {
+		warning += "; so that nobody gains access, these get a stricter mode: " + phrase.List(narrowed, 5)
 	}
 	return total, warning
 }

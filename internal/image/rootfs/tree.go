@@ -36,6 +36,7 @@ type File struct {
 	linked  bool             // it may have several names
 
 	lostXattrs bool // it had extended attributes that a squashfs cannot store
+	narrowed   bool // Mode has lost permissions with an ACL
 }
 
 // Content is where the contents of a regular file are.
@@ -69,6 +70,21 @@ type Tree struct {
 
 // NewTree returns a tree that holds an empty root directory.
 func NewTree() *Tree { return &Tree{root: &File{Type: tar.TypeDir, Mode: 0o755}} }
+
+// Clone returns a tree whose names can be changed without changing t. It shares the files, which t still owns.
+func (t *Tree) Clone() *Tree { return &Tree{root: cloneDirectories(t.root)} }
+
+func cloneDirectories(f *File) *File {
+	if f.Type != tar.TypeDir {
+		return f
+	}
+	dir := *f
+	dir.entries = make(map[string]*File, len(f.entries))
+	for name, entry := range f.entries {
+		dir.entries[name] = cloneDirectories(entry)
+	}
+	return &dir
+}
 
 // Own has Close close c.
 func (t *Tree) Own(c io.Closer) { t.owned = append(t.owned, c) }
@@ -251,7 +267,7 @@ func (f *File) equal(g *File) bool {
 	if f.Type == tar.TypeDir {
 		a.ModTime = b.ModTime
 	}
-	return reflect.DeepEqual(a, b)
+	return reflect.DeepEqual(a, b) && f.lostXattrs == g.lostXattrs
 }
 
 // Revert gives a name the file that it has in old. If there is none, it is removed, together with the directories that old lacks and

@@ -118,6 +118,9 @@ func (t *Tree) Import(present fleet.Overlay, o Options) (files []File, warnings 
 	i := importer{Options: o, tree: t, present: present, legacy: findLegacyImport(present, t), notes: notes{}}
 	i.umask = umaskOf(mapEntries(t.entries))
 	for _, e := range t.entries {
+		if e.lostACL {
+			i.notes.add(noteACL, e.Path)
+		}
 		if e.Type != fleet.TypeDirectory {
 			files = append(files, File{i.file(e), e.Content})
 			i.notes.addFlaw(e.Path, e.Content, present)
@@ -285,6 +288,7 @@ const (
 		"import with --owners, or: samara overlay chown %[2]s PATH OWNER"
 	noteLeftOut note = "files of version control are left out: %[1]s"
 	noteSetID   note = "setuid and setgid are not imported without the owner: %[1]s" + chmodHint
+	noteACL     note = "ACLs are not imported, so nodes go by the mode alone: %[1]s" + chmodHint
 	noteKept    note = "these files keep their modes: %[1]s; " +
 		"import with --modes, or: samara overlay chmod %[2]s PATH MODE"
 	noteUmask    note = "still readable by all users of nodes, though not on this disk: %[1]s" + chmodHint

@@ -35,6 +35,8 @@ type entry struct {
 	File
 	name  string // on disk
 	empty bool   // a directory with nothing in it but files of version control
+
+	lostACL bool
 }
 
 // A Tree is the files of one overlay on disk.
@@ -171,9 +173,9 @@ func newEntry(name, at string, info fs.FileInfo) (e entry, err error) {
 	default:
 		return e, errSpecial
 	}
-	e.Mode = cmp.Or(e.Mode, 0o400) // in an overlay, 0000 stands for the default
-	xattrs, err := rootfs.Xattrs(name)
-	e.Xattrs = fleet.FormatXattrs(xattrs)
+	kept, err := rootfs.ReadAttributes(name, int64(e.Mode))
+	e.Mode = cmp.Or(fleet.Permissions(kept.Mode), 0o400) // in an overlay, 0000 stands for the default
+	e.Xattrs, e.lostACL = fleet.FormatXattrs(kept.Xattrs), kept.LostACL
 	return e, cmp.Or(err, CheckSize(e.OverlayFile))
 }
 
@@ -189,8 +191,8 @@ const selinuxLabel = "security.selinux"
 
 // labelOf returns the SELinux label of a directory, or "".
 func labelOf(dir string) string {
-	xattrs, _ := rootfs.Xattrs(dir + "/.") // who reads the directory reports what is wrong with it
-	return xattrs[selinuxLabel]
+	kept, _ := rootfs.ReadAttributes(dir, 0) // who reads the directory reports what is wrong with it
+	return kept.Xattrs[selinuxLabel]
 }
 
 // ofVersionControl reports whether the file at a path on the node belongs to the checkout. Below the top, a file such
