@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/userdb"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
@@ -247,7 +248,10 @@ func (r *Root) trusted(link, target string, uid uint32) bool {
 
 // Preview returns the content that a file has when files, of which the later ones win, are written over the image.
 func (r *Root) Preview(files []fleet.NodeFile, name string) ([]byte, error) {
-	all := byPath(files)
+	return r.preview(byPath(files), name)
+}
+
+func (r *Root) preview(all map[string]fleet.NodeFile, name string) ([]byte, error) {
 	for range rootpath.MaxLinks {
 		switch f, ok := all[name]; {
 		case !ok:
@@ -271,17 +275,8 @@ func (r *Root) numbers(files []fleet.NodeFile, database string) func(name string
 	load := sync.OnceValues(func() (map[string]uint32, error) {
 		wanted, err := r.Preview(files, database)
 		present, _ := r.live.read(database) // it only adds names
-		numbers := map[string]uint32{}
-		for line := range strings.Lines(string(wanted) + "\n" + string(present)) {
-			f := strings.Split(strings.TrimSpace(line), ":")
-			if _, known := numbers[f[0]]; known || len(f) < 3 {
-				continue
-			}
-			if n, err := strconv.ParseUint(f[2], 10, 32); err == nil {
-				numbers[f[0]] = uint32(n)
-			}
-		}
-		return numbers, err
+		v := r.View(files)
+		return userdb.Root{Glob: v.Glob, Read: v.Read}.Numbers(path.Base(database), string(wanted)+"\n"+string(present)), err
 	})
 	return func(name string) (uint32, error) {
 		if name == "" || name == "root" {
@@ -291,7 +286,7 @@ func (r *Root) numbers(files []fleet.NodeFile, database string) func(name string
 			return uint32(n), nil
 		}
 		numbers, err := load()
-		if n, ok := numbers[name]; ok {
+		if n, ok := numbers[name]; ok && n != userdb.Unassigned {
 			return n, nil
 		}
 		if err != nil && !isMissing(err) {

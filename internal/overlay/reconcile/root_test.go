@@ -301,6 +301,20 @@ func TestAnUnknownOwnerChangesNothing(t *testing.T) {
 	wantFiles(t, dir, listing{"/a": "644 good"})
 }
 
+func TestAnOwnerIsFoundOutsideOfEtc(t *testing.T) {
+	files := layers(listing{
+		"/a": "644 a", "/etc/nsswitch.conf": "644 passwd: files altfiles\ngroup: files",
+		"/usr/lib/passwd":            fmt.Sprintf("644 munge:x:%d:", os.Geteuid()),
+		"/usr/lib/sysusers.d/a.conf": fmt.Sprintf("644 g munge %d\ng later -", os.Getegid()),
+	}, nil)
+	files.Files[0].Owner, files.Files[0].Group = "munge", "munge"
+	r, _ := boot(t, files)
+	files.Files[0].Group = "later"
+	if err := r.Boot(nil, files); err == nil || !strings.Contains(err.Error(), "has no later") {
+		t.Errorf("with a group that has no number yet: got %v", err)
+	}
+}
+
 func TestAnUpdateLeavesOtherDriftAlone(t *testing.T) {
 	r, dir := boot(t, layers(listing{"/s": "644 s"}, listing{"/a": "644 a", "/b": "644 b"}))
 	must(t, os.Remove(dir+"/a"))

@@ -37,10 +37,10 @@ var onlyFor = map[string][]string{
 var agentPackages = []string{
 	"bmc/bmcsetup", "boot/tpm", "client", "config/hardware", "disk/blockdev", "disk/diskplan", "disk/disksetup",
 	"disk/erase", "disk/gpt", "disk/imagecache", "disk/wipeorder", "image/engines", "image/kmod", "image/piecesum",
-	"image/selinux", "image/softreboot", "lib/atomicfile", "lib/fips", "lib/identity", "lib/jsonhash", "lib/loop",
-	"lib/meminfo", "lib/mounttable", "lib/orderedset", "lib/patience", "lib/phrase", "lib/retry", "lib/rootpath",
-	"lib/sysfs", "lib/textdiff", "node/faults", "node/nodelog", "node/parts", "node/reportloop", "overlay/drift",
-	"overlay/reconcile", "swarm/delta", "swarm/download",
+	"image/selinux", "image/softreboot", "image/userdb", "lib/atomicfile", "lib/fips", "lib/identity", "lib/jsonhash",
+	"lib/loop", "lib/meminfo", "lib/mounttable", "lib/orderedset", "lib/patience", "lib/phrase", "lib/retry",
+	"lib/rootpath", "lib/sysfs", "lib/textdiff", "node/faults", "node/nodelog", "node/parts", "node/reportloop",
+	"overlay/drift", "overlay/reconcile", "swarm/delta", "swarm/download",
 }
 
 // agentMustNotHold are import paths that have no place in a node's RAM.
