@@ -66,7 +66,11 @@ func (n *nodeFiles) boot(m fleet.Manifest, l bootnet.Lease, files fleet.NodeFile
 	if n.keys, err = newRootKeys(n.root, m.AuthorizedKeys, files); err != nil {
 		return err
 	}
-	if err := n.root.Boot(append(own, n.keys.own...), n.keys.addTo(files)); err != nil {
+	hostKeys, err := replaceHostKeys(n.root, files.Files)
+	if err != nil {
+		return fmt.Errorf("replace the image's SSH host keys: %w", err)
+	}
+	if err := n.root.Boot(slices.Concat(own, n.keys.own, hostKeys), n.keys.addTo(files)); err != nil {
 		return err
 	}
 	n.commands, n.systemCommands = files.OnChange, files.SystemOnChange
