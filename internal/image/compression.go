@@ -173,7 +173,7 @@ func (c packedImage) checkXattrs(k kernel) (warnings []string, err error) {
 	}
 	text := fmt.Sprintf("with the kernel %s, files lose their capabilities and SELinux labels: "+
 		"install a kernel that was built with %s", k.release, strings.Join(missing, " and "))
-	if wanted, _ := selinux.LoadConfig(policyReader(c.tree)); wanted.Mode == selinux.Enforcing {
+	if wanted, _ := selinux.LoadConfig(c.tree.ReadPolicyFile); wanted.Mode == selinux.Enforcing {
 		return nil, fmt.Errorf("the image enforces SELinux, but %s", text)
 	}
 	return []string{text}, nil

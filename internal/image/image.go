@@ -105,7 +105,6 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	res.Warnings = p.tree.RemoveContainerMarks()
 	res.Warnings = append(res.Warnings, p.tree.CorrectRootMode()...)
 	res.Warnings = append(res.Warnings, p.tree.LostPermissions()...)
-	res.Warnings = append(res.Warnings, modeWarnings(p.tree)...)
 	notes, labelWarnings := labelTree(p.tree)
 	res.Notes, res.Warnings = notes, append(res.Warnings, labelWarnings...)
 
@@ -132,7 +131,7 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		return Result{}, err
 	}
 	res.Warnings = append(res.Warnings, c.selinuxWarnings(kernels)...)
-	res.Warnings = append(res.Warnings, c.kubeletWarnings(ctx, kernels)...)
+	res.Warnings = append(res.Warnings, c.kubeletWarnings(kernels)...)
 
 	res.Signatures = []string{secureboot.DescribeLoaders(fsys, res.Arch)}
 	for _, k := range kernels {

@@ -3,7 +3,6 @@ package image
 import (
 	"bytes"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"regexp"
@@ -14,40 +13,11 @@ import (
 	"github.com/samara-hpc/samara/internal/image/selinux"
 )
 
-// maxPolicyFile is the size of the largest file of an SELinux policy that nodes read, in bytes.
-const maxPolicyFile = 16 << 20
-
-// policyReader reads the files of a tree for package selinux.
-func policyReader(tree *rootfs.Tree) selinux.ReadFile {
-	return func(name string) ([]byte, error) {
-		if !tree.Has(name) {
-			return nil, fs.ErrNotExist
-		}
-		return tree.Read(name[1:], maxPolicyFile)
-	}
-}
-
-// modeLine matches a line that is meant to set the mode.
-var modeLine = regexp.MustCompile(`(?mi)^[ \t]*SELINUX[ \t]*=[^\r\n]*`)
-
-// modeWarnings returns a warning if the configuration tries to set the mode, and libselinux finds none in it.
-func modeWarnings(tree *rootfs.Tree) []string {
-	read := policyReader(tree)
-	c, _ := selinux.LoadConfig(read) // labelTree tells of an error
-	text, _ := read(selinux.ConfigFile)
-	line := modeLine.Find(text)
-	if c.Mode != "" || line == nil {
-		return nil
-	}
-	return []string{fmt.Sprintf("%s has %.80q, which sets no mode, so nodes do not enforce SELinux: "+
-		"write exactly SELINUX=enforcing, SELINUX=permissive or SELINUX=disabled", selinux.ConfigFile, line)}
-}
-
 // labelTree gives all files the SELinux labels of the tree's own policy, as setfiles -F would, and says what it has
 // done and what is wrong. It does so also if SELinux is disabled, since an overlay may enable it. A tree without a
 // policy keeps the labels that it has.
 func labelTree(tree *rootfs.Tree) (notes, warnings []string) {
-	read := policyReader(tree)
+	read := tree.ReadPolicyFile
 	c, err := selinux.LoadConfig(read)
 	var policy []byte
 	if err == nil {
@@ -60,17 +30,8 @@ func labelTree(tree *rootfs.Tree) (notes, warnings []string) {
 	switch {
 	case err != nil:
 		return nil, []string{fmt.Sprintf("the files get no SELinux labels: %v: correct that and import again", err)}
-	case policy == nil && !c.Wanted():
+	case policy == nil: // a flaw, if the configuration wants one
 		return nil, nil
-	case policy == nil:
-		effect := "nodes run without SELinux"
-		if c.Mode == selinux.Enforcing { // mac_selinux_setup of systemd fails, and that is fatal
-			effect = "nodes will not boot: systemd freezes if the kernel has started SELinux, " +
-				"unless a kernel argument or an overlay changes the mode"
-		}
-		return nil, []string{fmt.Sprintf("%s says %s, but %s has no policy, so %s; "+
-			"install selinux-policy-targeted or selinux-policy-default, correct SELINUXTYPE, or set SELINUX=disabled",
-			selinux.ConfigFile, c.Mode, c.Dir(), effect)}
 	case contexts.Empty():
 		return nil, []string{fmt.Sprintf("the files get no SELinux labels, since %s is missing or empty: "+
 			"run in the image: semodule --noreload --build", c.ContextsFile())}
@@ -146,7 +107,7 @@ var securityModules = regexp.MustCompile(`(?m)^CONFIG_(?:LSM|DEFAULT_SECURITY)="
 
 // selinuxWarnings names the kernels that do not start SELinux, if the image wants it.
 func (c packedImage) selinuxWarnings(kernels []kernel) (warnings []string) {
-	if wanted, _ := selinux.LoadConfig(policyReader(c.tree)); !wanted.Wanted() { // labelTree has told of an error
+	if wanted, _ := selinux.LoadConfig(c.tree.ReadPolicyFile); !wanted.Wanted() { // labelTree has told of an error
 		return nil
 	}
 	for _, k := range kernels {

@@ -136,13 +136,8 @@ func (c packedImage) warnings(ctx context.Context) ([]string, error) {
 			w = append(w, fmt.Sprintf("/%s takes %d MiB of every node's memory and is never used: remove it and import again", name, (f.Size+1<<20-1)>>20))
 		}
 	}
-	w = append(w, c.tree.ContainerSettings()...)
-	w = append(w, c.tree.MachineSettings()...)
-	if err := c.tree.CheckUdev(c.readText(ctx)); err != nil {
-		w = append(w, err.Error())
-	}
-	if err := c.tree.CheckNetworkService(c.readText(ctx)); err != nil {
-		w = append(w, err.Error())
+	for _, flaw := range c.tree.Flaws() {
+		w = append(w, flaw.String())
 	}
 	return w, nil
 }

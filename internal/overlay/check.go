@@ -9,10 +9,11 @@ import (
 	"path"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/slurm"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/userdb"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -28,6 +29,8 @@ type Failure struct {
 	Unavailable bool `json:"unavailable,omitempty"`
 	// Secret means that a template of the site has read a secret before it failed, so that Reason may quote it.
 	Secret bool `json:"-"`
+	// Flaw means that the rules for images have found it, in the node's image with its overlays.
+	Flaw bool `json:"-"`
 }
 
 // A Level is how much a Failure harms a node.
@@ -166,6 +169,12 @@ func shapeOf(files []fleet.NodeFile) fleet.Digest {
 	for _, f := range files {
 		b = append(append(b, f.Path...), 0)
 		b = binary.AppendUvarint(append(b, f.Type...), uint64(len(f.Content))>>16)
+		if rootfs.Inspects(f.Path) {
+			b = strconv.AppendBool(append(b, f.Target...), len(f.Content) == 0)
+		}
+		if rootfs.InspectsRendered(f.Path) {
+			b = append(b, f.Digest[:]...)
+		}
 		switch f.Path {
 		case usersFile, groupsFile:
 			b = append(b, f.Digest[:]...)
@@ -220,7 +229,11 @@ func (r *Renderer) checkFiles(of *root, uses []overlayUse) (found []Failure, err
 		return nil, err
 	}
 	ofSlurm, err := r.checkSlurmUsers(of, all)
-	return slices.Concat(found, owners, ofSlurm), err
+	if err != nil {
+		return nil, err
+	}
+	flaws, err := r.checkFlaws(of, all)
+	return slices.Concat(found, owners, ofSlurm, flaws), err
 }
 
 var errNodeFiles = fmt.Errorf("the overlays have more than %d MiB of files together; put large files into the image",
@@ -238,7 +251,7 @@ func (r *Renderer) checkOwners(of *root, all map[string]fleet.NodeFile) (found [
 		{"user", usersFile, func(f fleet.NodeFile) string { return f.Owner }},
 		{"group", groupsFile, func(f fleet.NodeFile) string { return f.Group }},
 	} {
-		var names []string
+		var numbers map[string]uint32
 		var source string
 		for _, name := range sortedKeys(all) {
 			f := all[name]
@@ -247,7 +260,7 @@ func (r *Renderer) checkOwners(of *root, all map[string]fleet.NodeFile) (found [
 				continue
 			}
 			if source == "" {
-				names, source, err = r.accounts(of, all, kind.file)
+				numbers, source, err = r.accounts(of, all, kind.file)
 			}
 			if errors.As(err, new(*MissingFile)) {
 				return nil, err
@@ -256,9 +269,13 @@ func (r *Renderer) checkOwners(of *root, all map[string]fleet.NodeFile) (found [
 				reason := fmt.Sprintf("%s: its owner cannot be checked: %v", name, err)
 				return []Failure{{Overlay: f.Overlay, Path: name, Reason: reason, Unavailable: true}}, nil
 			}
-			if !slices.Contains(names, owner) {
+			if number, known := numbers[owner]; !known {
 				reason := fmt.Sprintf("%s: %s of %s has no %s %s; add it there, or give the file another owner%s",
-					name, kind.file, source, kind.word, owner, phrase.Hint(owner, names))
+					name, kind.file, source, kind.word, owner, phrase.Hint(owner, sortedKeys(numbers)))
+				found = append(found, Failure{Overlay: f.Overlay, Path: name, Reason: reason})
+			} else if number == userdb.Unassigned {
+				reason := fmt.Sprintf("%s: the %s %s of sysusers.d gets its number only after nodes have written their "+
+					"files; give it a free number there, or run in the image: systemd-sysusers", name, kind.word, owner)
 				found = append(found, Failure{Overlay: f.Overlay, Path: name, Reason: reason})
 			}
 		}
@@ -266,9 +283,14 @@ func (r *Renderer) checkOwners(of *root, all map[string]fleet.NodeFile) (found [
 	return found, nil
 }
 
-// accounts returns the names in the /etc/passwd or /etc/group that a node will have, and where that file comes from.
-func (r *Renderer) accounts(of *root, all map[string]fleet.NodeFile, file string) ([]string, string, error) {
-	var err error
+// accounts returns the users or groups that a node will have, and where its /etc/passwd or /etc/group comes from.
+func (r *Renderer) accounts(of *root, all map[string]fleet.NodeFile, file string) (map[string]uint32, string, error) {
+	image, files, err := r.inspected(of, all)
+	if err != nil {
+		return nil, "", err
+	}
+	tree := withFiles(image, files)
+	read := func(name string) ([]byte, error) { return tree.Read(name, rootfs.MaxInspected) }
 	f, replaced := all[file]
 	source := "overlay " + f.Overlay
 	switch {
@@ -278,10 +300,5 @@ func (r *Renderer) accounts(of *root, all map[string]fleet.NodeFile, file string
 	case f.Content == nil && !f.Digest.IsZero():
 		f.Content, err = r.site.Content(f.Digest)
 	}
-	var names []string
-	for line := range strings.Lines(string(f.Content)) {
-		name, _, _ := strings.Cut(strings.TrimSpace(line), ":")
-		names = append(names, name)
-	}
-	return names, source, err
+	return userdb.Root{Glob: tree.Glob, Read: read}.Numbers(path.Base(file), string(f.Content)), source, err
 }

@@ -178,10 +178,14 @@ func examplesOf(p Proof, overlays []string) (nodes []string) {
 	if len(overlays) == 0 {
 		return nil
 	}
+	candidates := NodeNames(p.Before.State)
+	if !slices.Contains(overlays, "") { // which stands for the image
+		candidates = NodesUsing(p.Before.State, overlays)
+	}
 	seen := map[string]bool{}
-	for _, name := range NodesUsing(p.Before.State, overlays) {
+	for _, name := range candidates {
 		n, _ := p.Before.State.Node(name)
-		kind := strings.Join(slices.Concat(n.Profiles, n.SystemOverlays, n.RuntimeOverlays), " ")
+		kind := n.Image.Name + " " + strings.Join(slices.Concat(n.Profiles, n.SystemOverlays, n.RuntimeOverlays), " ")
 		if _, stays := p.After.State.Node(name); !stays || !seen[kind] {
 			nodes, seen[kind] = append(nodes, name), true
 		}

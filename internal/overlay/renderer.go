@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
@@ -49,6 +50,7 @@ type Renderer struct {
 	rejected  map[string]string                // why templates are not tried with this site, by overlay and path
 	shapes    map[string][]Failure             // what checkFiles has found with this site; see shapeOf
 	layouts   map[string]knownLayout           // by node
+	excerpts  map[MissingFile]*rootfs.Tree     // of images, parsed
 	cached    int                              // bytes of the contents of all results
 }
 

@@ -28,6 +28,9 @@ type Site struct {
 	// ImageFile returns a file of an image version. The error is fs.ErrNotExist if the image lacks it, and must not be
 	// that if the image itself is missing.
 	ImageFile func(image fleet.ImageRef, path string) ([]byte, error)
+	// ImageExcerpt returns the rootfs.Excerpt of an image version. If it is nil or its error is fs.ErrNotExist, the
+	// flaws of that image are not looked for.
+	ImageExcerpt func(image fleet.ImageRef) ([]byte, error)
 
 	partial  bool // State lacks some nodes
 	cluster  fleet.Cluster

@@ -125,10 +125,10 @@ func (r *Renderer) checkSlurmUsers(of *root, all map[string]fleet.NodeFile) (fou
 	if conf.Content == nil && !conf.Digest.IsZero() {
 		conf.Content, err = r.site.Content(conf.Digest)
 	}
-	var names []string
+	var users map[string]uint32
 	var source string
 	if err == nil {
-		names, source, err = r.accounts(of, all, usersFile)
+		users, source, err = r.accounts(of, all, usersFile)
 	}
 	f := Failure{Overlay: conf.Overlay, Path: slurmConfFile, Level: Warning}
 	if errors.As(err, new(*MissingFile)) {
@@ -138,7 +138,7 @@ func (r *Renderer) checkSlurmUsers(of *root, all map[string]fleet.NodeFile) (fou
 		return []Failure{f}, nil
 	}
 	for _, user := range slurm.Users(conf.Content) {
-		if user != "root" && !slices.Contains(names, user) {
+		if _, known := users[user]; !known && user != "root" {
 			f.Reason = fmt.Sprintf("slurmd does not start without the user %s of slurm.conf, which %s of %s lacks; "+
 				"unless a directory service has it, add it with the uid that it has on the host of slurmctld, "+
 				"in the image: useradd --system --uid UID %[1]s", user, usersFile, source)

@@ -223,9 +223,13 @@ func (c *connection) render(s *Site, r request, do func(string, fleet.NodeFiles)
 // supply reads what a worker lacks.
 func (s *Site) supply(name MissingFile) (answer supplied) {
 	var err error
-	if name.Path == "" {
+	switch {
+	case name.Image.IsZero():
 		answer.Content, err = s.Content(name.Digest)
-	} else {
+	case name.Path == "":
+		answer.Content, err = s.excerpt(name.Image)
+		answer.Absent = errors.Is(err, fs.ErrNotExist)
+	default:
 		answer.Content, err = s.ImageFile(name.Image, name.Path)
 		answer.Absent = errors.Is(err, fs.ErrNotExist)
 	}
@@ -263,7 +267,7 @@ func (c *connection) message(s *Site) (*siteMessage, error) {
 	m.State = snapshot.Bytes()
 	for o := range s.State.Overlays() {
 		for _, f := range o.Files {
-			if !f.IsTemplate() || f.Size == 0 || c.sent[f.Digest] {
+			if f.Size == 0 || c.sent[f.Digest] || !f.IsTemplate() && !isInspected(f) {
 				continue
 			}
 			if content, err := s.Content(f.Digest); err == nil { // otherwise it asks when a node needs the template

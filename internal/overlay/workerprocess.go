@@ -59,12 +59,12 @@ const (
 	wantsCheck          // only what Renderer.Check returns
 )
 
-// A MissingFile is what a template reads and the worker does not have yet: the content of a file of an overlay, or a
-// file of an image.
+// A MissingFile is what a template or a check reads and the worker does not have yet: the content of a file of an
+// overlay, a file of an image, or the excerpt of an image.
 type MissingFile struct {
 	Digest fleet.Digest // of the content, or of the image's root
 	Image  fleet.ImageRef
-	Path   string // in the image; "" for a content
+	Path   string // in the image; "" for a content or an excerpt
 }
 
 func (m *MissingFile) Error() string {
@@ -91,7 +91,7 @@ type siteMessage struct {
 	Secrets   map[string][]byte
 	Seed      []byte
 	Partial   bool
-	Contents  map[fleet.Digest][]byte // of templates that the worker does not have
+	Contents  map[fleet.Digest][]byte // of templates and inspected files that the worker does not have
 
 	KeepsNodes bool     // State has only the nodes in Changed, and the others are those of the present site
 	Changed    []string // see fleet.State.ChangedNodes
@@ -170,6 +170,7 @@ func (w *workerProcess) serve(r request) (err error) {
 		w.SetSite(&Site{
 			State: state, Addresses: m.Addresses, Secrets: m.Secrets, HostKeySeed: m.Seed, partial: m.Partial,
 			Content: w.content, ImageFile: w.imageFile,
+			ImageExcerpt: func(image fleet.ImageRef) ([]byte, error) { return w.imageFile(image, "") },
 		})
 		w.heap.Store(heapSize())
 		debug.SetMemoryLimit(int64(w.heap.Load()) + maxHeap*3/4) // garbage must not count against a template

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
@@ -71,6 +72,26 @@ func (c *imageFiles) read(state fleet.State, ref fleet.ImageRef, path string) ([
 	return content, nil
 }
 
+// excerptPath stands for the rootfs.Excerpt of an image, which is kept like a file.
+const excerptPath = ""
+
+func (c *imageFiles) excerpt(state fleet.State, ref fleet.ImageRef) ([]byte, error) {
+	return c.read(state, ref, excerptPath)
+}
+
+// readPacked reads a file or the excerpt from a squashfs.
+func readPacked(ctx context.Context, file, path string) ([]byte, error) {
+	if path != excerptPath {
+		return image.ReadFile(ctx, file, path, maxImageFile)
+	}
+	root, err := squashfs.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	return rootfs.Excerpt(root)
+}
+
 // load reads a file into c.files. The error is fs.ErrNotExist if the store lacks the image.
 func (c *imageFiles) load(name imagePath) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), imageFileTimeout)
@@ -79,7 +100,7 @@ func (c *imageFiles) load(name imagePath) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	content, err := image.ReadFile(ctx, file.(string), name.path, maxImageFile)
+	content, err := readPacked(ctx, file.(string), name.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && c.blobs.Has(name.root):
 		content = nil

@@ -59,6 +59,8 @@ func New(c Config) *Service {
 		ImageFile: images.read,
 		Worker:    overlay.NewWorker(c.Program),
 		Logger:    c.Logger,
+
+		ImageExcerpt: images.excerpt,
 	})
 	return &Service{
 		Config:    c,

@@ -155,21 +155,22 @@ func (t *Tree) CheckBoot(read func(name string) ([]byte, error)) error {
 	return fmt.Errorf("nodes cannot boot it, there is %s: install %s", strings.Join(missing, ", "), fix)
 }
 
-// CheckUdev returns an error if the tree has systemd without udev.
-func (t *Tree) CheckUdev(read func(name string) ([]byte, error)) error {
+// missingUdev returns a flaw if the tree has systemd without udev.
+func (t *Tree) missingUdev() []Flaw {
 	if name, _ := t.Resolve("sbin/init"); path.Base(name) != "systemd" || t.hasUdev() {
 		return nil
 	}
-	os := t.distribution(read)
-	return fmt.Errorf("there is no udev, which loads the drivers of most hardware: install it (%s)", strings.TrimSpace(os.install+" "+cmp.Or(os.udev, "udev")))
+	os := t.distribution(t.readSetting)
+	fix := fmt.Sprintf("install it (%s)", strings.TrimSpace(os.install+" "+cmp.Or(os.udev, "udev")))
+	return []Flaw{{"there is no udev, which loads the drivers of most hardware", fix}}
+}
+
+var udevPrograms = []string{
+	"usr/lib/systemd/systemd-udevd", "lib/systemd/systemd-udevd", "usr/bin/udevadm", "bin/udevadm", "sbin/udevd",
 }
 
 // hasUdev reports whether systemd-udevd or another udevd is there.
-func (t *Tree) hasUdev() bool {
-	return slices.ContainsFunc([]string{
-		"usr/lib/systemd/systemd-udevd", "lib/systemd/systemd-udevd", "usr/bin/udevadm", "bin/udevadm", "sbin/udevd",
-	}, t.Has)
-}
+func (t *Tree) hasUdev() bool { return slices.ContainsFunc(udevPrograms, t.Has) }
 
 // checkRoot returns an error if the tree is not a root filesystem, or has one in a directory.
 func (t *Tree) checkRoot() error {

@@ -20,33 +20,34 @@ func (t *Tree) RemoveContainerMarks() (messages []string) {
 	return messages
 }
 
-// ContainerSettings returns a warning for each setting that images for containers have, and that harms a machine. They
-// are not removed, since an administrator may have made them on purpose. The files of the tree must be readable.
-func (t *Tree) ContainerSettings() (warnings []string) {
+// containerSettings returns a flaw for each setting that images for containers have, and that harms a machine. They
+// are not removed, since an administrator may have made them on purpose.
+func (t *Tree) containerSettings() (flaws []Flaw) {
 	if masked := t.maskedMachineUnits(); len(masked) > 0 {
-		warnings = append(warnings, "units that a machine needs are masked, as in images for containers: "+
-			"run in the image: systemctl unmask "+strings.Join(masked, " "))
+		flaws = append(flaws, Flaw{"units that a machine needs are masked, as in images for containers",
+			"run in the image: systemctl unmask " + strings.Join(masked, " ")})
 	}
 	const trigger = "systemd-udev-trigger.service"
 	if t.hasUnitFile(trigger) && !t.hasUnitFile("sysinit.target.wants/"+trigger) {
-		warnings = append(warnings, "sysinit.target does not start udev, as in images for containers: "+
-			"do not delete the links in /usr/lib/systemd/system/*.wants, or install systemd and udev again")
+		flaws = append(flaws, Flaw{"sysinit.target does not start udev, as in images for containers",
+			"do not delete the links in /usr/lib/systemd/system/*.wants, or install systemd and udev again"})
 	}
 	target, _ := t.Resolve("etc/systemd/system/default.target")
 	switch base := path.Base(target); base {
 	case "container.target", "sysinit.target", "basic.target":
-		warnings = append(warnings, fmt.Sprintf("nodes would boot only as far as %s: "+
-			"run in the image: systemctl set-default multi-user.target", base))
+		flaws = append(flaws, Flaw{"nodes would boot only as far as " + base,
+			"run in the image: systemctl set-default multi-user.target"})
 	}
 	if text, _ := t.Read("usr/sbin/policy-rc.d", 64<<10); strings.Contains(string(text), "exit 101") {
-		warnings = append(warnings, "/usr/sbin/policy-rc.d keeps packages from starting their services on nodes, "+
-			"as in images for containers: remove it and import again")
+		flaws = append(flaws, Flaw{"/usr/sbin/policy-rc.d keeps packages from starting their services on nodes, " +
+			"as in images for containers", "remove it and import again"})
 	}
 	const dbusID = "var/lib/dbus/machine-id"
-	if name, f := t.Resolve(dbusID); name == dbusID && f.Size > 0 {
-		warnings = append(warnings, "/"+dbusID+" gives D-Bus the same machine id on all nodes: remove it and import again")
+	if name, f := t.Resolve(dbusID); name == dbusID && f.Size > 0 && f.Content != nil {
+		flaws = append(flaws, Flaw{"/" + dbusID + " gives D-Bus the same machine id on all nodes",
+			"remove it and import again"})
 	}
-	return warnings
+	return flaws
 }
 
 // unitDirs returns the directories of systemd's units in an image; the last two may be the same.

@@ -57,7 +57,7 @@ func TestContainerSettingsAreNamed(t *testing.T) {
 			[]string{"policy-rc.d keeps packages", "the same machine id"},
 		},
 	} {
-		got := treeWith(t, c.files).ContainerSettings()
+		got := flawsWith(t, c.files)
 		if len(got) != len(c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 			continue

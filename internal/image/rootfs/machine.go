@@ -11,10 +11,9 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// MachineSettings returns a warning for each setting that belongs to the one machine that the tree was installed on,
-// and that harms nodes. They are not removed, since an administrator may have made them on purpose. The files of the
-// tree must be readable.
-func (t *Tree) MachineSettings() []string {
+// machineSettings returns a flaw for each setting that belongs to the one machine that the tree was installed on,
+// and that harms nodes. They are not removed, since an administrator may have made them on purpose.
+func (t *Tree) machineSettings() []Flaw {
 	return slices.Concat(t.machineDisks(), t.machineMountUnits(), t.machineAddresses(), t.machineHardware(),
 		t.machineIdentity(), t.machineFirewall())
 }
@@ -36,7 +35,7 @@ var (
 )
 
 // machineDisks warns of the disks that a boot waits for.
-func (t *Tree) machineDisks() (warnings []string) {
+func (t *Tree) machineDisks() (flaws []Flaw) {
 	var disks, volumes []string
 	for line := range strings.Lines(t.text("etc/fstab")) {
 		f := append(strings.Fields(line), "", "", "", "")
@@ -50,9 +49,9 @@ func (t *Tree) machineDisks() (warnings []string) {
 		}
 	}
 	if disks != nil {
-		warnings = append(warnings, fmt.Sprintf("/etc/fstab names the disks of one machine (%s), without which nodes "+
-			"may stop in emergency mode: remove those lines, or add the option nofail, and import again",
-			phrase.List(disks, 5)))
+		what := fmt.Sprintf("/etc/fstab names the disks of one machine (%s), without which nodes may stop in "+
+			"emergency mode", phrase.List(disks, 5))
+		flaws = append(flaws, Flaw{what, "remove those lines, or add the option nofail, and import again"})
 	}
 	for line := range strings.Lines(t.text("etc/crypttab")) {
 		if f := append(strings.Fields(line), "", "", "", ""); f[1] != "" && !notAwaited.MatchString(f[3]) {
@@ -60,34 +59,35 @@ func (t *Tree) machineDisks() (warnings []string) {
 		}
 	}
 	if volumes != nil {
-		warnings = append(warnings, fmt.Sprintf("/etc/crypttab names the encrypted disks of one machine (%s), for which "+
-			"nodes would wait: remove those lines and import again", phrase.List(volumes, 5)))
+		what := fmt.Sprintf("/etc/crypttab names the encrypted disks of one machine (%s), for which nodes would wait",
+			phrase.List(volumes, 5))
+		flaws = append(flaws, Flaw{what, "remove those lines and import again"})
 	}
 	if t.text("etc/lvm/devices/system.devices") != "" {
-		warnings = append(warnings, "/etc/lvm/devices/system.devices limits LVM to the disks of one machine: "+
-			"remove it and import again")
+		const what = "/etc/lvm/devices/system.devices limits LVM to the disks of one machine"
+		flaws = append(flaws, Flaw{what, "remove it and import again"})
 	}
-	return warnings
+	return flaws
 }
 
 // unitSource matches the device of a unit of systemd.mount(5) or systemd.swap(5).
 var unitSource = regexp.MustCompile(`(?m)^[ \t]*What[ \t]*=[ \t]*(\S+)`)
 
 // machineMountUnits warns of each enabled unit that needs a disk.
-func (t *Tree) machineMountUnits() (warnings []string) {
+func (t *Tree) machineMountUnits() (flaws []Flaw) {
 	seen := map[string]bool{} // the first directory that has a unit counts
 	for _, dir := range unitDirs() {
 		for _, name := range append(t.Glob(dir+"/*.mount"), t.Glob(dir+"/*.swap")...) {
 			unit, what := path.Base(name), unitSource.FindStringSubmatch(t.text(name))
 			if !seen[unit] && what != nil && localDisk.MatchString(what[1]) && !notADisk.MatchString(what[1]) &&
 				t.isEnabled(unit) {
-				warnings = append(warnings, fmt.Sprintf("/%s names a disk of one machine (%.80q), for which nodes would "+
-					"wait: disable the unit and import again", name, what[1]))
+				text := fmt.Sprintf("/%s names a disk of one machine (%.80q), for which nodes would wait", name, what[1])
+				flaws = append(flaws, Flaw{text, "disable the unit and import again"})
 			}
 			seen[unit] = true
 		}
 	}
-	return warnings
+	return flaws
 }
 
 // addressSettings has, for the files of each network service, an expression whose group is a fixed address.
@@ -114,18 +114,20 @@ func addressAfter(key string) *regexp.Regexp {
 }
 
 // machineAddresses warns of each file of a network service that has a fixed address.
-func (t *Tree) machineAddresses() (warnings []string) {
+func (t *Tree) machineAddresses() (flaws []Flaw) {
 	for _, s := range addressSettings {
 		for _, pattern := range s.files {
 			for _, name := range t.Glob(pattern) {
 				if a := firstAddress(s.setting, t.text(name)); a.IsValid() {
-					warnings = append(warnings, fmt.Sprintf("/%s has the fixed address %s, which all nodes would take: "+
-						"remove the file and import again; nodes get their addresses from their interfaces", name, a))
+					flaws = append(flaws, Flaw{
+						fmt.Sprintf("/%s has the fixed address %s, which all nodes would take", name, a),
+						"remove the file and import again; nodes get their addresses from their interfaces",
+					})
 				}
 			}
 		}
 	}
-	return warnings
+	return flaws
 }
 
 // firstAddress returns the first address of a setting that is seen outside of the machine and its links.
@@ -153,22 +155,22 @@ var hardwareSettings = []struct {
 var mdadmArray = regexp.MustCompile(`(?m)^ARRAY\s+[^<\s]`)
 
 // machineHardware warns of each file that has one of hardwareSettings.
-func (t *Tree) machineHardware() (warnings []string) {
+func (t *Tree) machineHardware() (flaws []Flaw) {
 	for _, s := range hardwareSettings {
 		for _, name := range t.Glob(s.files) {
 			if s.setting.MatchString(t.text(name)) {
-				warnings = append(warnings, fmt.Sprintf("/%s names %s of one machine: remove that line and import again, "+
-					"unless it is right for all nodes", name, s.what))
+				what := fmt.Sprintf("/%s names %s of one machine", name, s.what)
+				flaws = append(flaws, Flaw{what, "remove that line and import again, unless it is right for all nodes"})
 			}
 		}
 	}
-	return warnings
+	return flaws
 }
 
 const iscsiName = "etc/iscsi/initiatorname.iscsi"
 
 // machineIdentity warns of the keys and names that a machine has made for itself.
-func (t *Tree) machineIdentity() []string {
+func (t *Tree) machineIdentity() []Flaw {
 	var found []string
 	for _, pattern := range [...]string{
 		"etc/hostid", iscsiName, "etc/nvme/hostid", "etc/nvme/hostnqn", "etc/pki/consumer/key.pem",
@@ -177,7 +179,7 @@ func (t *Tree) machineIdentity() []string {
 	} {
 		for _, name := range t.Glob(pattern) {
 			// With GenerateName, Debian's open-iscsi makes a name at its first start.
-			if t.Lookup(name).Size > 0 && !strings.Contains(t.text(name), "GenerateName=yes") {
+			if f := t.Lookup(name); f.Size > 0 && f.Content != nil && !strings.Contains(t.text(name), "GenerateName=yes") {
 				found = append(found, "/"+name)
 			}
 		}
@@ -185,24 +187,25 @@ func (t *Tree) machineIdentity() []string {
 	if found == nil {
 		return nil
 	}
-	warning := "all nodes would share these keys, names or caches of one machine: " + phrase.List(found, 10) +
-		"; remove them and import again"
+	fix := "remove them and import again"
 	if slices.Contains(found, "/"+iscsiName) && t.text("etc/debian_version") != "" { // iscsid does not start without it
-		warning += ", but keep /" + iscsiName + " with the one line GenerateName=yes"
+		fix += ", but keep /" + iscsiName + " with the one line GenerateName=yes"
 	}
-	return []string{warning}
+	return []Flaw{{"all nodes would share keys, names or caches of one machine (" + phrase.List(found, 10) + ")", fix}}
 }
 
 // openFirewall matches the files of firewalld if they may let the port of agents in.
 var openFirewall = regexp.MustCompile(`7602|port="\d+-\d+"|DefaultZone=trusted|target="ACCEPT"`)
 
 // machineFirewall warns of firewalld as the installers of Enterprise Linux and SUSE leave it.
-func (t *Tree) machineFirewall() []string {
+func (t *Tree) machineFirewall() []Flaw {
 	files := append(t.Glob("etc/firewalld/*/*.xml"), "etc/firewalld/firewalld.conf")
 	isOpen := func(name string) bool { return openFirewall.MatchString(t.text(name)) }
 	if !t.isEnabled("firewalld.service") || slices.ContainsFunc(files, isOpen) {
 		return nil
 	}
-	return []string{"firewalld is enabled, and does not let port 7602 in, so nodes would not pass the image on to " +
-		"each other: open that port for TCP and UDP, or run in the image: systemctl disable firewalld.service"}
+	return []Flaw{{
+		"firewalld is enabled, and nodes cannot pass the image on to each other until port 7602 is open for TCP and UDP",
+		"open it in the image or an overlay, or run in the image: systemctl disable firewalld.service",
+	}}
 }

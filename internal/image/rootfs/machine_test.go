@@ -29,10 +29,10 @@ func TestSettingsOfAnInstalledMachineAreNamed(t *testing.T) {
 		"etc/wicked/ifconfig/eth0.xml":              {"<address><local>10.1.0.99/24</local></address>", fixed},
 		"etc/netplan/50-cloud-init.yaml":            {"eno1:\n  addresses:\n  # wired\n  - \"10.1.0.99/24\"\n", fixed},
 		"etc/netplan/flow.yaml":                     {"eno1: {addresses: [10.1.0.99/24]}", fixed},
-		"etc/nvme/hostnqn":                          {"nqn.2014-08.org.nvmexpress:uuid:1\n", "; remove them"},
-		"var/lib/systemd/random-seed":               {"\x01\x02", "; remove them"},
+		"etc/nvme/hostnqn":                          {"nqn.2014-08.org.nvmexpress:uuid:1\n", "): remove them"},
+		"var/lib/systemd/random-seed":               {"\x01\x02", "): remove them"},
 	} {
-		got := treeWith(t, files{name: c.text}).MachineSettings()
+		got := flawsWith(t, files{name: c.text})
 		if len(got) != 1 || !strings.Contains(got[0], "/"+name+c.want) {
 			t.Errorf("%s: got %q, want one warning with %q", name, got, c.want)
 		}
@@ -41,7 +41,7 @@ func TestSettingsOfAnInstalledMachineAreNamed(t *testing.T) {
 
 func TestEnabledUnitsThatNeedADiskAreNamed(t *testing.T) {
 	const units, disk = "etc/systemd/system/", "[Mount]\nWhat=/dev/disk/by-uuid/0a\n"
-	got := treeWith(t, map[string]string{
+	got := flawsWith(t, map[string]string{
 		units + `my\x2ddata.mount`:                          disk,
 		units + `local-fs.target.requires/my\x2ddata.mount`: `-> ../my\x2ddata.mount`,
 		"usr/lib/systemd/system/home.mount":                 disk, // which that in /etc replaces
@@ -50,7 +50,7 @@ func TestEnabledUnitsThatNeedADiskAreNamed(t *testing.T) {
 		units + "disabled.mount":                            disk,
 		units + "home.mount":                                "[Mount]\nWhat=nfs1:/home\n",
 		units + "remote-fs.target.wants/home.mount":         "-> ../home.mount",
-	}).MachineSettings()
+	})
 	const names = ` names a disk of one machine ("/dev/disk/by-uuid/0a")`
 	if len(got) != 2 || !strings.Contains(got[0], `my\x2ddata.mount`+names) || !strings.Contains(got[1], "disk.swap") {
 		t.Errorf("got %q, want a warning about each enabled unit with a disk", got)
@@ -58,7 +58,7 @@ func TestEnabledUnitsThatNeedADiskAreNamed(t *testing.T) {
 }
 
 func TestSettingsThatFitAllNodesAreNotNamed(t *testing.T) {
-	tree := treeWith(t, map[string]string{
+	got := flawsWith(t, map[string]string{
 		"etc/fstab": "# UUID=1 / ext4\n\ntmpfs /tmp tmpfs\n10.1.0.1:/home /home nfs defaults\n/dev/root / auto defaults\n" +
 			"LABEL=scratch /scratch xfs rw,nofail\n/dev/sr0 /media udf user,noauto\n/dev/zram0 none swap defaults\n",
 		"etc/crypttab":                           "# <target name> <source device>\n",
@@ -69,16 +69,16 @@ func TestSettingsThatFitAllNodesAreNotNamed(t *testing.T) {
 		"etc/iscsi/initiatorname.iscsi":          "GenerateName=yes\n",
 		"var/lib/systemd/random-seed":            "",
 	})
-	if got := tree.MachineSettings(); len(got) > 0 {
+	if len(got) > 0 {
 		t.Errorf("got %q, want no warning", got)
 	}
 }
 
 func TestDebianKeepsAFileForItsISCSIName(t *testing.T) {
-	tree := treeWith(t, map[string]string{
+	got := flawsWith(t, map[string]string{
 		"etc/debian_version": "12.5\n", "etc/iscsi/initiatorname.iscsi": "InitiatorName=iqn.1993-08.org.debian:01:1\n",
 	})
-	if got := tree.MachineSettings(); len(got) != 1 || !strings.Contains(got[0], "GenerateName=yes") {
+	if len(got) != 1 || !strings.Contains(got[0], "GenerateName=yes") {
 		t.Errorf("got %q, want one warning that names GenerateName", got)
 	}
 }
@@ -90,10 +90,10 @@ func TestAFirewallWithoutThePortOfAgentsIsNamed(t *testing.T) {
 		`<zone><port port="7602" protocol="tcp"/></zone>`: 0,
 		`<zone target="ACCEPT"/>`:                         0,
 	} {
-		got := treeWith(t, map[string]string{
+		got := flawsWith(t, map[string]string{
 			unit: "unit", "etc/systemd/system/multi-user.target.wants/firewalld.service": "-> /" + unit,
 			"etc/firewalld/zones/public.xml": zone,
-		}).MachineSettings()
+		})
 		if len(got) != want {
 			t.Errorf("%s: got %q, want %d warnings", zone, got, want)
 		}

@@ -13,35 +13,36 @@ func networkServices() []string {
 	}
 }
 
-// CheckNetworkService returns an error if the init is systemd, and it starts no service that configures interfaces.
-func (t *Tree) CheckNetworkService(read func(name string) ([]byte, error)) error {
+// missingNetworkService returns a flaw if the init is systemd, and it starts no service that configures interfaces.
+func (t *Tree) missingNetworkService() []Flaw {
 	if name, _ := t.Resolve("sbin/init"); path.Base(name) != "systemd" || t.startsNetworkService() {
 		return nil
 	}
 	const effect = "so nodes bring up only the interface that they boot from"
 	for _, unit := range networkServices() {
 		if t.hasUnitFile(unit) && !t.isMasked(unit) {
-			return fmt.Errorf("no network service is enabled, %s: run in the image: systemctl enable %s", effect, unit)
+			return []Flaw{{"no network service is enabled, " + effect, "run in the image: systemctl enable " + unit}}
 		}
 	}
 	if at := slices.IndexFunc(networkServices(), t.isMasked); at >= 0 {
-		return fmt.Errorf("the network service is masked, %s: run in the image: "+
-			"systemctl unmask %[2]s && systemctl enable %[2]s", effect, networkServices()[at])
+		fix := fmt.Sprintf("run in the image: systemctl unmask %[1]s && systemctl enable %[1]s", networkServices()[at])
+		return []Flaw{{"the network service is masked, " + effect, fix}}
 	}
 	fix := "install and enable NetworkManager or systemd-networkd"
-	if os := t.distribution(read); os.install != "" {
+	if os := t.distribution(t.readSetting); os.install != "" {
 		fix = fmt.Sprintf("run in the image: %s %s && systemctl enable NetworkManager.service", os.install, os.networkManager)
 	}
-	return fmt.Errorf("there is no network service, %s: %s", effect, fix)
+	return []Flaw{{"there is no network service, " + effect, fix}}
+}
+
+var networkStarters = []string{
+	"usr/lib/systemd/system-generators/netplan", "lib/systemd/system-generators/netplan", // for the overlay netplan
+	"etc/rc.d/rc3.d/S10network", // the network scripts of Enterprise Linux 8
 }
 
 // startsNetworkService reports whether a target wants a network service, or a generator of systemd starts one.
 func (t *Tree) startsNetworkService() bool {
-	starters := []string{
-		"usr/lib/systemd/system-generators/netplan", "lib/systemd/system-generators/netplan", // for the overlay netplan
-		"etc/rc.d/rc3.d/S10network", // the network scripts of Enterprise Linux 8
-	}
-	return slices.ContainsFunc(starters, t.Has) || slices.ContainsFunc(networkServices(), t.isEnabled)
+	return slices.ContainsFunc(networkStarters, t.Has) || slices.ContainsFunc(networkServices(), t.isEnabled)
 }
 
 // isEnabled reports whether a target wants a unit that can start.

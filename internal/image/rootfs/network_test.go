@@ -15,10 +15,10 @@ func TestAMissingNetworkServiceIsNamed(t *testing.T) {
 		files files
 		want  string
 	}{
-		"enabled":           {files{lib + networkd: "unit", etc + wants + networkd: "-> /" + lib + networkd}, "<nil>"},
-		"enabled by vendor": {files{lib + manager: "unit", lib + wants + manager: "-> ../" + manager}, "<nil>"},
-		"netplan":           {files{lib + networkd: "unit", "usr/lib/systemd/system-generators/netplan": "x"}, "<nil>"},
-		"another init":      {files{"sbin/init": "script"}, "<nil>"},
+		"enabled":           {files{lib + networkd: "unit", etc + wants + networkd: "-> /" + lib + networkd}, "[]"},
+		"enabled by vendor": {files{lib + manager: "unit", lib + wants + manager: "-> ../" + manager}, "[]"},
+		"netplan":           {files{lib + networkd: "unit", "usr/lib/systemd/system-generators/netplan": "x"}, "[]"},
+		"another init":      {files{"sbin/init": "script"}, "[]"},
 		"not enabled":       {files{lib + networkd: "unit"}, "systemctl enable " + networkd},
 		"two installed":     {files{lib + networkd: "unit", lib + manager: "unit"}, "systemctl enable " + manager},
 		"masked": {
@@ -26,13 +26,12 @@ func TestAMissingNetworkServiceIsNamed(t *testing.T) {
 			"systemctl unmask " + manager,
 		},
 		"removed": {
-			files{etc + wants + manager: "-> /" + lib + manager, "etc/os-release": "x"}, "dnf install NetworkManager",
+			files{etc + wants + manager: "-> /" + lib + manager, "etc/os-release": "ID=rhel"}, "dnf install NetworkManager",
 		},
 	} {
-		all := files{"sbin/init": "-> /usr/lib/systemd/systemd", "usr/lib/systemd/systemd": "init"}
+		all := files{"sbin/init": "-> /usr/lib/systemd/systemd", "usr/lib/systemd/systemd": "init", "bin/udevadm": "x"}
 		maps.Copy(all, c.files)
-		err := treeWith(t, all).CheckNetworkService(func(string) ([]byte, error) { return []byte("ID=rhel\n"), nil })
-		if got := strings.ReplaceAll(fmt.Sprint(err), " -y", ""); !strings.Contains(got, c.want) {
+		if got := strings.ReplaceAll(fmt.Sprint(flawsWith(t, all)), " -y", ""); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -48,11 +47,10 @@ func TestTheNetworkServiceHasItsDistributionsName(t *testing.T) {
 		"ID=arch":                   "pacman -Syu --noconfirm networkmanager" + enable,
 		"ID=mine":                   "install and enable NetworkManager or systemd-networkd",
 	} {
-		tree := treeWith(t, map[string]string{
+		flaws := flawsWith(t, map[string]string{
 			"sbin/init": "-> /usr/lib/systemd/systemd", "usr/lib/systemd/systemd": "init", "etc/os-release": release,
 		})
-		err := tree.CheckNetworkService(func(name string) ([]byte, error) { return tree.Read(name, 1<<10) })
-		if got := fmt.Sprint(err); !strings.HasSuffix(got, want) {
+		if got := strings.Join(flaws, "\n"); !strings.HasSuffix(got, want) {
 			t.Errorf("%q: got %q, want it to end with %q", release, got, want)
 		}
 	}

@@ -53,7 +53,7 @@ func (t *Tree) isOSTree() bool {
 }
 
 // mergeAccounts appends to /etc/passwd or /etc/group the system's entries, which nss-altfiles keeps in /usr/lib.
-// Overlays look up the owners of their files only in /etc.
+// The overlay syncuser compares the users of a site only with those in /etc.
 func (t *Tree) mergeAccounts(database string) (added bool, err error) {
 	name, f := t.Resolve("etc/" + database)
 	if f == nil || t.Lookup("usr/lib/"+database) == nil {

@@ -29,6 +29,8 @@ type Config struct {
 	ImageFile func(state fleet.State, image fleet.ImageRef, path string) ([]byte, error)
 	Worker    *overlay.Worker // Run closes it
 	Logger    *slog.Logger
+
+	ImageExcerpt func(state fleet.State, image fleet.ImageRef) ([]byte, error) // see overlay.Site
 }
 
 // A Cache renders the files of nodes, and keeps their ids up to date for the nodes that report to this controller. Its
@@ -67,6 +69,7 @@ func (o *Cache) SiteOf(state fleet.State) (*overlay.Site, error) {
 			return o.ImageFile(state, ref, name)
 		}}
 	s.Holds = o.Blobs.Has
+	s.ImageExcerpt = func(ref fleet.ImageRef) ([]byte, error) { return o.ImageExcerpt(state, ref) }
 	if s.HostKeySeed, err = sealing.Unseal(key, cluster.HostKeySeed, sealing.AboutHostKeys); err != nil {
 		return nil, err
 	}

@@ -64,12 +64,13 @@ func TestTheExampleWithSlurmCreatesItsUser(t *testing.T) {
 func TestHintsNamePackagesThatExist(t *testing.T) {
 	tree := rootfs.NewTree()
 	read := func(string) ([]byte, error) { return []byte(osRelease), nil }
-	must(t, tree.Add("usr/lib/os-release", &rootfs.File{Type: tar.TypeReg}))
+	must(t, tree.Add("usr/lib/os-release", rootfs.FileOf([]byte(osRelease))))
 	wantAmong(t, "for a container", arguments(fmt.Sprint(tree.CheckBoot(read)), "dnf install"), packages)
 
 	must(t, tree.Add("usr/lib/systemd/systemd", &rootfs.File{Type: tar.TypeReg}))
 	must(t, tree.Add("sbin/init", &rootfs.File{Type: tar.TypeSymlink, Link: "/usr/lib/systemd/systemd"}))
-	hint := fmt.Sprint(tree.CheckNetworkService(read))
+	must(t, tree.Add("usr/bin/udevadm", &rootfs.File{Type: tar.TypeReg}))
+	hint := tree.Flaws()[0].Fix
 	wantAmong(t, "for the network", arguments(hint, "dnf install"), packages)
 	wantAmong(t, "the unit for the network", arguments(hint, "systemctl enable"), enabledUnits)
 
