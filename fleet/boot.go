@@ -28,13 +28,23 @@ type BootPlan struct {
 // ErrExternal means that controllers do not boot a node: see Node.Netboots.
 var ErrExternal = errors.New("left to another boot server")
 
-// Plan returns the boot plan of the machine with that MAC. The error is ErrUnknownMachine if no node has the MAC, ErrExternal if
-// another server boots the node, and otherwise says what is missing and which command sets it.
+// ErrLocalBoot means that a node boots no image: see Settings.BootsLocally.
+var ErrLocalBoot = errors.New("boots its own disk")
+
+// BootsLocally reports whether a machine with these resolved settings boots the system on its own disk.
+func (s Settings) BootsLocally() bool { return isOn(s.LocalBoot) }
+
+// Plan returns the boot plan of the machine with that MAC. The error is ErrUnknownMachine if no node has the MAC,
+// ErrLocalBoot or ErrExternal if controllers do not boot the node, and otherwise says what is missing and which command
+// sets it.
 func (s State) Plan(m MAC) (BootPlan, error) { return s.PlanFor(m, "") }
 
 // PlanFor is Plan for a machine of an architecture; "" if that is not known.
 func (s State) PlanFor(m MAC, arch string) (BootPlan, error) {
 	n, i, network, err := s.Reservation(m)
+	if n.BootsLocally() {
+		return BootPlan{}, fmt.Errorf("node %s %w", n.Name, ErrLocalBoot)
+	}
 	if err != nil {
 		return BootPlan{}, err
 	}
@@ -133,6 +143,9 @@ func (i Interface) isInfiniBand() bool { return strings.EqualFold(i.Type, "infin
 
 // Netboots reports whether controllers boot a resolved node from the network of any of its interfaces.
 func (s State) Netboots(n Node) bool {
+	if n.BootsLocally() {
+		return false
+	}
 	if n.Netboot == nil && !s.migrates() { // the usual case, which lists ask for thousands of nodes
 		return true
 	}
@@ -271,6 +284,10 @@ type Boot struct {
 	Before *Boot `json:"-"`
 
 	Waves []WaveStart `json:"-"` // the last ones of rollouts that the node was in
+
+	// Local means that the machine boots its own disk. No agent has reported this boot: it follows from the node's
+	// ready_port, and from what its BMC has done.
+	Local bool `json:"-"`
 }
 
 // A BootMode is how firmware starts a machine. "" is unknown.

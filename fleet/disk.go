@@ -74,8 +74,12 @@ func (l DiskLayout) UsesDisks() bool {
 	return l.Root == RootDisk || len(l.Disks)+len(l.RAID)+len(l.Filesystems) > 0
 }
 
-// DiskLayout returns what resolved settings ask of local disks, whether or not the cluster applies that.
+// DiskLayout returns what resolved settings ask of local disks, whether or not the cluster applies that. They ask
+// nothing of a machine that boots its own disk.
 func (s Settings) DiskLayout() DiskLayout {
+	if s.BootsLocally() {
+		return DiskLayout{}
+	}
 	l := DiskLayout{Disks: s.Disks, RAID: s.RAID, Filesystems: s.Filesystems}
 	if s.Root != RootOverlay {
 		l.Root = s.Root

@@ -38,7 +38,8 @@ func (s State) SchedulerOfName(node string) Scheduler {
 
 // RepairsNode reports whether a node of s has the setting repair.
 func (s State) RepairsNode(n Node) bool {
-	return isOn(lastValue(s, n, func(s Settings) *bool { return s.Repair }))
+	return isOn(lastValue(s, n, func(s Settings) *bool { return s.Repair })) &&
+		!isOn(lastValue(s, n, func(s Settings) *bool { return s.LocalBoot }))
 }
 
 // Budget returns how many of the nodes of p may be down at once, if it has that many; false if it has no budget. A

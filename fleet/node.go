@@ -76,6 +76,7 @@ func (n Node) Interface(m MAC) (Interface, bool) {
 }
 
 // Netboots reports whether controllers boot n, with the settings of its profiles, from a network. If not, another server may.
+// If n boots its own disk, it reports whether they give it its address.
 func (n Node) Netboots(on Network) bool {
 	if n.Netboot != nil {
 		return *n.Netboot

@@ -403,6 +403,9 @@ func (s State) checkWaves(r Rollout) error {
 			if !ok {
 				return fmt.Errorf("rollout %s: node %s: %w", r.Name, name, ErrNotFound)
 			}
+			if n.BootsLocally() {
+				return fmt.Errorf("%w rollout %s: node %s %w; leave it out", ErrInvalid, r.Name, name, ErrLocalBoot)
+			}
 			if !s.Netboots(n) {
 				return fmt.Errorf("%w rollout %s: another server boots node %s; samara explain %s", ErrInvalid, r.Name, name, name)
 			}

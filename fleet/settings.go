@@ -94,7 +94,7 @@ type Settings struct {
 
 	LocalBoot *bool `json:"local_boot,omitempty" since:"18" needs:"reboot" default:"false" heading:"image" applied:"TestMachinesBootTheirOwnDisks" doc:"whether the machine boots the system on its own disk, without an image or an agent; default: false"`
 
-	ReadyPort int `json:"ready_port,omitempty" since:"18" check:"port" heading:"operations" applied:"TestMachineWithItsOwnSystemIsReadyByItsPort" doc:"with local_boot: the TCP port that answers when the machine is ready, such as 2049 for NFS"`
+	ReadyPort int `json:"ready_port,omitempty" since:"18" check:"port" heading:"operations" applied:"TestClusterWaitsForServersWithTheirOwnDisks" doc:"with local_boot: the TCP port that answers when the machine is ready, such as 2049 for NFS"`
 
 	// Zeros are the sorted paths of the numbers that are set to 0, and so override the values of profiles. Any other
 	// number that is 0 is not set. Node.Set keeps the list up to date.

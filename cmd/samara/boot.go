@@ -33,7 +33,11 @@ boot, show the reasons and how to fix them. Nothing is started or changed.`,
 func formatExplanation(e explain.Explanation) string {
 	var t table
 	t.add("node", e.Node)
-	t.add("boots", map[bool]string{true: "yes", false: "no"}[e.Boots])
+	boots := map[bool]string{true: "yes", false: "no"}[e.Boots]
+	if e.LocalBoot {
+		boots = "its own disk"
+	}
+	t.add("boots", boots)
 	t.addEach("obstacle", e.Obstacles)
 	for _, note := range e.Notes {
 		repeats := func(p api.Problem) bool {

@@ -92,7 +92,7 @@ func (h *OverviewHandler) nextSnapshot(ctx context.Context, next snapshot) snaps
 func phaseTimes(state fleet.State, latest map[string]fleet.Boot) []nodestate.PhaseTime {
 	return nodestate.PhaseTimes(func(yield func(fleet.Boot) bool) {
 		for name, b := range latest {
-			if _, exists := state.Node(name); exists && !yield(b) {
+			if _, exists := state.Node(name); exists && !b.Local && !yield(b) {
 				return
 			}
 		}

@@ -21,6 +21,9 @@ type Machine struct {
 	Subnet  netip.Prefix // the network that it boots on
 	BootURL string       // of a network boot program, if DHCP names none: firmware loads it by UEFI HTTP boot
 
+	// BootsLocally means that the machine gets no boot override, and so follows its boot order.
+	BootsLocally bool
+
 	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
 	BootMode fleet.BootMode
 
@@ -39,7 +42,7 @@ func (m Machine) BootsOverIPv6() bool { return m.Subnet.Addr().Is6() }
 // MachineOf returns a node with what is needed to reach its BMC. A node that was deleted has none.
 func MachineOf(state fleet.State, node string) Machine {
 	n, _ := state.Resolve(node)
-	machine := Machine{Node: node, BMC: n.BMC}
+	machine := Machine{Node: node, BMC: n.BMC, BootsLocally: n.BootsLocally()}
 	for _, i := range slices.Concat(netif.BootOrder(state, n), n.Interfaces) { // the one that it boots from first
 		if i.MAC != (fleet.MAC{}) && !slices.Contains(machine.MACs, i.MAC) {
 			machine.MACs = append(machine.MACs, i.MAC)

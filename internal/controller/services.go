@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"sync"
 	"time"
@@ -353,6 +354,9 @@ func (s *services) openMonitor(fleet.Cluster) error {
 	s.health.probes = prober.New(s.journal, time.Now, rand.Uint64())
 	s.run("probes of nodes", func(ctx context.Context) error {
 		return s.health.probes.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
+	})
+	s.run("probes of ready ports", func(ctx context.Context) error {
+		return prober.RunPorts(ctx, s.state, s.journal, new(net.Dialer).DialContext)
 	})
 	s.view = monitor.NewView(monitor.Sources{
 		State:          s.state,

@@ -18,6 +18,7 @@ type Drive struct {
 	Bus        Bus    // "" is NVMe
 	SectorSize int    // 0 is 512
 	WriteRate  int    // write requests per second; 0 for no limit
+	BootIndex  int    // its place in the boot order, from 2, after the network; 0 for none
 }
 
 // A Bus is how a drive is attached.
@@ -41,6 +42,9 @@ func (d Drive) args() []string {
 	drive := fmt.Sprintf("if=none,id=%s,format=raw,discard=unmap,throttling.iops-write=%d,file=%s",
 		id, d.WriteRate, d.File)
 	common := ",drive=" + id + ",serial=" + d.Serial + ",logical_block_size=" + sector + ",physical_block_size=" + sector
+	if d.BootIndex != 0 {
+		common += ",bootindex=" + strconv.Itoa(d.BootIndex)
+	}
 	if d.Bus == SATA {
 		return []string{"-drive", drive, "-device", "ahci,id=ahci-" + id, "-device", "ide-hd,bus=ahci-" + id + ".0" + common}
 	}

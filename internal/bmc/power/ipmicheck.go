@@ -62,6 +62,9 @@ func (i *ipmiBMC) checkActions(ctx context.Context, c *Check) error {
 	if i.Privilege == types.PrivilegeLevelOperator {
 		c.Warnings = append(c.Warnings, "the user is operator: the BMC may not let it take the console from another user")
 	}
+	if i.Machine.BootsLocally {
+		return nil
+	}
 	c.Boot = "PXE once, UEFI"
 	switch i.Machine.BootMode {
 	case fleet.BootLegacy:

@@ -25,7 +25,8 @@ import (
 // An Action is what to do with a machine.
 type Action string
 
-// The actions. On, Cycle and Reset make the machine boot from the network once, if its BMC can.
+// The actions. On, Cycle and Reset make the machine boot from the network once, if its BMC can, and unless it
+// boots its own disk.
 const (
 	Status Action = "status" // read the state
 	On     Action = "on"
@@ -359,7 +360,7 @@ func (s *Switch) request(ctx context.Context, m bmc.Machine, c connection, a Act
 			}
 		}
 		asked = time.Now()
-		return "", c.act(ctx, a, starts)
+		return "", c.act(ctx, a, starts && !m.BootsLocally)
 	})
 	if err != nil || !starts {
 		return err

@@ -118,7 +118,7 @@ func (r *redfishBMC) act(ctx context.Context, a Action, netboot bool) error {
 	if err := r.Post(ctx, target, map[string]string{"ResetType": resetType}); err != nil {
 		return bmc.Errorf("%s refuses %s: %w", r.Machine.ItsBMC(), resetType, err)
 	}
-	r.started = netboot
+	r.started = a != Off && a != Soft
 	return nil
 }
 

@@ -21,7 +21,9 @@ func (r *redfishBMC) check(ctx context.Context, c *Check) error {
 			"end the sessions of other programs in the BMC")
 	}
 	r.checkActions(ctx, c)
-	r.checkBoot(ctx, c)
+	if !r.Machine.BootsLocally {
+		r.checkBoot(ctx, c)
+	}
 	if route, err := console.FindRoute(ctx, r.Session); err != nil {
 		c.Problems = append(c.Problems, err.Error())
 	} else {

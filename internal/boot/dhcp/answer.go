@@ -418,7 +418,7 @@ func (x exchange) selected() (controller netip.Addr, other string) {
 // decideProxy adds boot options to what another server answers (PXE 2.1, 2.2.3): an offer without an address on port
 // 67 or 547, and the acknowledgement of the request that some firmware then sends to port 4011.
 func (x exchange) decideProxy(d Decision) (Reply, Decision) {
-	if !x.Client.Boots() {
+	if d.BootFile == "" {
 		d.Reason = "does not boot from the network, and another server assigns the addresses"
 		return Reply{}, d
 	}
@@ -449,7 +449,7 @@ func (x exchange) namesThisServer() bool {
 
 // bootFile returns the file or URL that the client is to boot, "" if it boots none. The error says why the node cannot boot.
 func (x exchange) bootFile() (string, error) {
-	if !x.Client.Boots() {
+	if !x.Client.Boots() || x.node.BootsLocally() { // without a file, firmware goes on to its next boot device
 		return "", nil
 	}
 	if x.State.UsesSecureBoot(x.node) {

@@ -110,6 +110,9 @@ func Restart(text string) []byte {
 	return fmt.Appendf(nil, "echo %s\nsleep 30\nreboot\n", quote(message(text)))
 }
 
+// Exit returns the script that shows a text, and returns to the firmware.
+func Exit(text string) []byte { return fmt.Appendf(nil, "echo %s\nexit 1\n", quote(message(text))) }
+
 // A Boot is what GRUB is to start.
 type Boot struct {
 	Title     string   `json:"title"`

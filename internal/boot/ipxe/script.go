@@ -131,6 +131,14 @@ func Restart(reason string) []byte {
 	return s.Bytes()
 }
 
+// Exit returns the script that shows a reason, and returns to the firmware. UEFI tries its next boot device only after
+// a failure, and may show its menu after a success (UEFI 2.10, 3.1.1).
+func Exit(reason string) []byte {
+	s := announce("Samara: " + reason)
+	s.line("exit 1")
+	return s.Bytes()
+}
+
 // Autoexec returns the script that iPXE fetches by the name autoexec.ipxe from where it was loaded itself (iPXE 2021
 // and later): it configures the network and asks for the machine's own script.
 //

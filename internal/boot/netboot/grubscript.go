@@ -55,6 +55,8 @@ func (s *Server) grubScript(ctx context.Context, p securePath, from netip.Addr, 
 	switch {
 	case errors.As(err, &queued): // GRUB has only so many rounds, and so sleeps longer than iPXE
 		return grub.Wait(err.Error(), 2+3*queued.sleep, devices(queued.servers))
+	case errors.Is(err, fleet.ErrLocalBoot):
+		return grub.Exit(err.Error())
 	case errors.Is(err, fleet.ErrUnknownMachine), errors.Is(err, fleet.ErrExternal):
 		return grub.Restart(err.Error())
 	case err != nil: // the cure may be another image, which needs other loaders

@@ -85,6 +85,8 @@ func (s *Server) script(
 		return ipxe.Queued(mac, queued.place, queued.sleep, queued.servers), ""
 	case errors.Is(err, fleet.ErrUnknownMachine):
 		return s.scriptForUnknown(mac, from, state, servers), ""
+	case errors.Is(err, fleet.ErrLocalBoot): // the site's DHCP server may name the loader for all machines
+		return ipxe.Exit(err.Error()), ""
 	case errors.Is(err, fleet.ErrExternal):
 		return ipxe.Restart(err.Error()), ""
 	case err != nil:

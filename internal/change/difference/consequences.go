@@ -139,6 +139,9 @@ func (c *Comparer) mayLoseBoot(changed []Difference, effects []Effect) (names []
 
 // bootObstacles returns why controllers do not boot a resolved node, each as the rest of a sentence about nodes.
 func bootObstacles(s fleet.State, n fleet.Node) (all []string) {
+	if n.BootsLocally() {
+		return nil
+	}
 	if !canBoot(s, n) {
 		all = append(all, "can no longer boot, for lack of an image, a MAC address or an IP address")
 	}

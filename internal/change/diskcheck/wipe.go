@@ -112,6 +112,10 @@ func (w Wipes) disksToWipe(names, serials []string) (nodes []WipeNode, err error
 	var unknown []string
 	chosen, leftOut := map[string]bool{}, map[string]string{}
 	for _, name := range names {
+		if n, _ := w.State.Resolve(name); n.BootsLocally() {
+			return nil, fmt.Errorf("%w wipe of node %s: it %w, so no agent would erase it; leave it out, or first: "+
+				"samara node set %[2]s --local-boot=false", fleet.ErrInvalid, name, fleet.ErrLocalBoot)
+		}
 		found, seen, ok := w.Inventory(name)
 		if !ok && !seen.IsZero() {
 			return nil, fmt.Errorf("%w wipe of node %s: it has more disks and partitions than a controller keeps; "+

@@ -29,6 +29,10 @@ func Unconfirmed(state fleet.State, node string, spared bool) (_ power.Result, c
 	switch n, err := state.Resolve(node); {
 	case spared:
 		return power.Result{Node: node, State: StateRebooting}, false
+	case n.BootsLocally():
+		const local = "it boots its own disk, and has no agent; reboot it in its own system, " +
+			"or cut its power: samara power cycle "
+		return power.Result{Node: node, Error: local + node, Cause: local + bmc.AnyNodes}, false
 	case err == nil && !state.Netboots(n): // it may run jobs all the same
 		const external = "another server boots it; to switch it off and on all the same: samara power cycle "
 		return power.Result{Node: node, Error: external + node, Cause: external + bmc.AnyNodes}, false
@@ -116,8 +120,12 @@ func New(action power.Action, selection string, nodes []nodestate.NodeView, loss
 
 // Consequences returns warnings about whose jobs end, and who does not come back. The result is never nil.
 func Consequences(action power.Action, nodes []nodestate.NodeView) []string {
-	var running, external, unbootable []string
+	var running, local, external, unbootable []string
 	for _, n := range nodes {
+		if n.LocalSystem != "" {
+			local = append(local, n.Name)
+			continue
+		}
 		if n.State == nodestate.StateExternal {
 			external = append(external, n.Name)
 			continue
@@ -125,7 +133,7 @@ func Consequences(action power.Action, nodes []nodestate.NodeView) []string {
 		if !n.Running.IsZero() {
 			running = append(running, n.Name)
 		}
-		if n.Next.IsZero() {
+		if n.Next.IsZero() && !n.BootsLocally() {
 			unbootable = append(unbootable, n.Name)
 		}
 	}
@@ -138,6 +146,9 @@ func Consequences(action power.Action, nodes []nodestate.NodeView) []string {
 	add(Interrupts(action), running, "running; jobs there are not drained, and end")
 	ofExternal := map[power.Action]string{Reboot: "a reboot is refused"}[action]
 	add(Interrupts(action), external, "booted by another server; "+cmp.Or(ofExternal, "any jobs there end"))
+	ofLocal := map[power.Action]string{Reboot: "a reboot is refused", power.Soft: "all that runs there ends"}[action]
+	add(Interrupts(action), local, "booted from a local disk; "+
+		cmp.Or(ofLocal, "data that is not written yet is lost, unless you use samara power soft"))
 	add(Boots(action), unbootable, "no image to boot next")
 	return warnings
 }

@@ -28,6 +28,8 @@ func (c Cluster) takenFrom(one fleet.Rollout, n fleet.Node, wave int, later []fl
 		return "deleted or renamed"
 	case ruleOf(stage).outlastsOrders:
 		return ""
+	case n.BootsLocally() && kind.restarts(one.Program()):
+		return bootsOwnDisk
 	case kind.ownsMaintenance && !stage.Stops() && m.Operation != one.Name && (inMaintenance || kind.alwaysDrains):
 		return "a later command has changed the maintenance"
 	case !boots(one):

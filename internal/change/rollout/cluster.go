@@ -37,6 +37,9 @@ func clusterStopKind() Kind {
 			return nodes, nil
 		},
 		omit: func(c Cluster, n fleet.Node) string {
+			if n.BootsLocally() {
+				return reasonIf(!hasBMC(n), bootsOwnDisk+" and without a BMC, so shut them down yourself")
+			}
 			return reasonIf(!hasBMC(n) && !nodestate.IsAlive(c.Latest[n.Name], c.Now), "not running, and without a BMC")
 		},
 		plan: func(c Cluster, q OperationRequest, plan *fleet.Rollout, nodes []string) error {
@@ -149,7 +152,11 @@ func (c Cluster) toStartAgain(nodes []string) []string {
 	}
 	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 		b := c.Latest[node]
-		return !nodestate.IsAlive(b, c.Now) && !b.Restarting && !stopped[node]
+		isOff := !nodestate.IsAlive(b, c.Now) && !b.Restarting
+		if isOff && c.bootsLocally(node) { // its service is often stopped before the cluster is
+			isOff = b.PoweredOffBy != ""
+		}
+		return isOff && !stopped[node]
 	})
 }
 

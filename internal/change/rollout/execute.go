@@ -221,6 +221,7 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 		t.leaveOut(node, wave, why)
 		return outcome{verdict: skipped}
 	}
+	resolved.Drain = t.drainCommand(resolved)
 	n := subject{resolved, t.attemptOf(node, stage), t.Latest[node]}
 	n.wave = wave
 	n.isEarly = n.isAsking() && stage.Boots() && t.isEarly(n)

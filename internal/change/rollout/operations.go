@@ -181,12 +181,15 @@ func (c Cluster) nodesOf(
 
 // whyOmitted returns why the plan of a request leaves out a resolved node, or "".
 func (c Cluster) whyOmitted(q OperationRequest, n fleet.Node) string {
+	stages, _ := q.stages()
 	switch kind := q.kind(); {
 	case n.Name == "":
 		return "deleted or renamed since the stop"
 	case q.NoPower:
 		return ""
-	case !q.NoReboot && !c.State.Netboots(n):
+	case n.BootsLocally() && kind.restarts(stages):
+		return bootsOwnDisk + "; to restart them: samara power soft NODES --drain, and then samara power on NODES --wait"
+	case !q.NoReboot && !n.BootsLocally() && !c.State.Netboots(n):
 		return "another server boots them"
 	case kind.avoidsMaintenance && c.State.InMaintenance(n.Name):
 		return "in maintenance"
@@ -267,7 +270,7 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	})
 	var undrained, dead, unreachable []string
 	for n := range nodestate.Resolve(c.State, nodes) {
-		switch b, waits := c.Latest[n.Name], n.Drain != "" || n.Scheduler != ""; {
+		switch b, waits := c.Latest[n.Name], c.drainCommand(n) != "" || n.Scheduler != ""; {
 		case !drains || c.State.InMaintenance(n.Name):
 		case !waits && nodestate.IsUp(b, c.Now):
 			undrained = append(undrained, n.Name)
@@ -292,6 +295,8 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 		warnings = append(warnings, kind.warn(c, nodes)...)
 	}
 	switch _, endsStop := c.EndOfStop(plan); {
+	case kind.stopsCluster:
+		warnings = append(warnings, c.warnOfLocalStarts(nodes)...)
 	case kind.IsClusterWide:
 	case kind.alwaysDrains || stops(plan):
 		warnings = append(warnings, c.warnOfOverruled(nodes)...)

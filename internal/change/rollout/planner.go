@@ -174,9 +174,10 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 	return plan, p.checkName(plan)
 }
 
-// LeftOut returns a warning about the selected nodes that a rollout leaves out because of their maintenance.
+// LeftOut returns warnings about the selected nodes that a rollout leaves out whatever its target is.
 func (c Cluster) LeftOut(selected []string) []string {
-	return warnOf(selected, c.State.InMaintenance, "left out; in maintenance")
+	return append(warnOf(selected, c.State.InMaintenance, "left out; in maintenance"),
+		warnOf(selected, c.bootsLocally, "left out; "+bootsOwnDisk)...)
 }
 
 // checkName refuses to replace the ended rollout that broke a canary, since stillBroken needs it.
@@ -247,8 +248,17 @@ func (p *planner) choose(text string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	local := filter(names, p.bootsLocally)
+	if len(local) > 0 && len(local) == len(names) {
+		return nil, fmt.Errorf("%w selection: all its nodes boot their own disks (%s), so rollouts leave them alone; "+
+			"to boot an image there: samara node set NODES --local-boot=false", fleet.ErrInvalid, fleet.FoldNames(local))
+	}
+	isLocal := setOf(local)
 	next, _ := nodestate.NextImages(p.State, nodestate.Resolve(p.State, names), p.Ran)
 	return slices.DeleteFunc(names, func(name string) bool {
+		if isLocal[name] {
+			return true
+		}
 		if p.target.Config != 0 {
 			return p.has(name) == p.target && !p.needsReboot(name)
 		}

@@ -72,7 +72,7 @@ func powerOffKind() Kind {
 // followStop switches a machine off. Its BMC's answer is the proof, since a node is silent long before it is off.
 func (t *turn) followStop(n subject) outcome {
 	if n.tries == 0 {
-		n.hung = n.own && !nodestate.IsAlive(n.boot, t.Now)
+		n.hung = n.own && !nodestate.IsAlive(n.boot, t.Now) && !n.BootsLocally()
 	}
 	action := power.Soft
 	if n.stage == fleet.StageOff || t.isLate(n) || n.hung && n.tries > 0 {
@@ -85,6 +85,9 @@ func (t *turn) followStop(n subject) outcome {
 		return outcome{verdict: complete}
 	case n.failures >= maxTries:
 		return fail("it cannot be switched off: %s", n.stuck)
+	case n.BootsLocally() && n.stage != fleet.StageOff && action == power.Off:
+		return fail("it has not shut down within %s, and keeps its power since it may be writing to its disks; "+
+			"to cut the power: samara power off %s", t.one.Timeout, n.Name)
 	case n.failures == 0 || t.Now.Sub(n.asked) > retryPause:
 		if t.lacksOwnDrain(n) && nodestate.MayHaveJobs(n.boot) && !n.boot.Health.PoweringOff {
 			if o := t.drained(n); o.verdict != complete {
@@ -111,6 +114,8 @@ func (t *turn) followStart(n subject) outcome {
 	switch {
 	case nodestate.StaysReady(b, t.Now):
 		return t.confirm(n, complete)
+	case nodestate.LacksReadyPort(n.Node) && n.tries > 0 && !n.isAsking() && n.stuck == "" && b.Node == "":
+		return outcome{verdict: complete}
 	case nodestate.IsUp(b, t.Now) && b.Health.Failure != "" && !b.ShuttingDown:
 		return fail("%s", b.Health.Failure)
 	case n.failures >= maxTries && !nodestate.IsAlive(b, t.Now):

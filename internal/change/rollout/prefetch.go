@@ -95,6 +95,8 @@ func (groups prefetchGroups) sorted() []PrefetchGroup {
 func (c Cluster) obstacle(n fleet.Node) string {
 	b := c.Latest[n.Name]
 	switch p := b.Prefetch; {
+	case n.BootsLocally():
+		return "it " + fleet.ErrLocalBoot.Error()
 	case !nodestate.IsAlive(b, c.Now):
 		return "it does not run"
 	case p.Store == "" && !b.Reached(fleet.PhaseReady):

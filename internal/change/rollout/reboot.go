@@ -27,6 +27,9 @@ const (
 // followReboot returns the outcome of a node that is to reboot, and adds to the actions that are due.
 func (t *turn) followReboot(n subject) outcome {
 	b, one := n.boot, t.one
+	if n.BootsLocally() { // see Kind.restarts
+		return t.followStart(n)
+	}
 	if t.kind.IsRollout && t.isOff(n) {
 		return outcome{verdict: skipped}
 	}
@@ -184,6 +187,8 @@ func (t *turn) lateness(n subject) string {
 		cause = "its BMC or its agent has not answered the request to start it"
 	case n.stuck != "":
 		cause = n.stuck
+	case n.BootsLocally():
+		cause = whyUnready(n.Node)
 	case cause == "" && !n.boot.Reached(fleet.PhaseAgent):
 		cause = n.warning
 	}

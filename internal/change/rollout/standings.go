@@ -25,7 +25,7 @@ const (
 	isRepairing                      // a repair restarts it
 )
 
-// A member is a node that controllers boot.
+// A member is a node that controllers boot, or that boots its own disk.
 type member struct {
 	name     string
 	profiles []*group
@@ -101,7 +101,7 @@ func (c Cluster) limits() *limits {
 		l.profiles[p.Name] = newGroup(p.Name)
 	}
 	for n := range c.State.ResolveAll() {
-		if c.State.Netboots(n) { // nothing is known about the others
+		if c.State.Netboots(n) || n.BootsLocally() { // nothing is known about the others
 			l.addNode(n)
 		}
 	}
@@ -127,8 +127,10 @@ func (l *limits) addNode(n fleet.Node) {
 	l.nodes[n.Name] = m
 	l.all.add(m)
 	for _, name := range l.State.ProfileOrder(n.Profiles) {
-		m.profiles = append(m.profiles, l.profiles[name])
-		l.profiles[name].add(m)
+		if !nodestate.LacksReadyPort(n) { // otherwise it would count as down for ever
+			m.profiles = append(m.profiles, l.profiles[name])
+			l.profiles[name].add(m)
+		}
 	}
 	for _, name := range l.State.Awaits(n) {
 		p := l.profiles[name]

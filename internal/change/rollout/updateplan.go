@@ -203,6 +203,8 @@ func (p *updatePlanner) obstacleTo(n fleet.Node, m inventory.Machine, change fle
 	foreign := maps.Clone(m.BMC.Pending)
 	maps.DeleteFunc(foreign, func(name, value string) bool { return p.q.BIOS && change.To[name] == value })
 	switch b := p.Latest[n.Name]; {
+	case n.BootsLocally():
+		return bootsOwnDisk
 	case p.State.InMaintenance(n.Name):
 		return "in maintenance, which must end first"
 	case !nodestate.IsUp(b, p.Now):

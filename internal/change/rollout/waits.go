@@ -143,7 +143,10 @@ func (e *explainer) whyReturning(node string, _ int) string {
 // whyBooting returns how far a node is with getting ready. isNew is whether its boot is one that the operation wants.
 func (e *explainer) whyBooting(node string, isNew bool) string {
 	b, p := e.Latest[node], e.one.Progress[node]
+	n, _ := e.resolve(node)
 	switch alive := nodestate.IsAlive(b, e.Now); {
+	case n.BootsLocally():
+		return whyUnready(n)
 	case isNew && b.Health.BurnIn.Running != "":
 		return "running the burn-in check " + b.Health.BurnIn.Running
 	case isNew && alive && b.LastFailure() != "":

@@ -50,8 +50,9 @@ var all = [...]rule{
 	linksRule("resolv"),
 }
 
-// withNames has all rules, and those for host names and GRUB. These are apart since no file of a node fails for them.
-var withNames = append(all[:], hostNamesRule, fullHostnameRule, grubRule)
+// withNames has all rules, and those for host names, GRUB and local boots. These are apart since no file of a node
+// fails for them.
+var withNames = append(all[:], hostNamesRule, fullHostnameRule, grubRule, localSchedulerRule)
 
 // grubRule refuses kernel arguments that would not reach the kernel of a node with secure_boot unchanged.
 var grubRule = rule{faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
@@ -236,7 +237,11 @@ func Check(c Change) (warnings []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	warnings = append(warnings, names...)
+	ports, err := checkAwaitedPorts(c)
+	if err != nil {
+		return nil, err
+	}
+	warnings = slices.Concat(warnings, names, ports, localBootWarnings(c))
 	for _, v := range violations(c.After, nodestate.Resolve(c.After, c.Nodes), withNames) {
 		switch {
 		case stored()[v.value()]:

@@ -153,6 +153,9 @@ func (a *Service) manifest(
 	r fleet.EnrollRequest,
 ) (fleet.Manifest, error) {
 	img, version, err := state.ImageVersion(r.Image)
+	if node.BootsLocally() { // a boot that began before that setting must not reach the disks
+		err = fmt.Errorf("it %w", fleet.ErrLocalBoot)
+	}
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("%w: node %s: %w; boot the machine again", fleet.ErrStaleBoot, node.Name, err)
 	}

@@ -54,6 +54,8 @@ func (m *Power) Finished(ctx context.Context, machine bmc.Machine, a power.Actio
 		m.journal.RecordOff(machine.MACs[0], api.EventOf(ctx, events.KindPower).Who())
 	case a == power.Status && state == power.StateOff:
 		m.journal.RecordFoundOff(machine.Node)
+	case state == power.StateOn && machine.BootsLocally && m.journal.Present(machine.Node).PoweredOffBy != "":
+		m.journal.RecordPower(machine.MACs[0], m.env.Now(), "") // nothing else may show that it is on again
 	}
 }
 

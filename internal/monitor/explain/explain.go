@@ -32,6 +32,9 @@ type Explanation struct {
 	Obstacles []string       `json:"obstacles"` // what prevents it, and what to do; of one interface, if it boots from another
 	Notes     []string       `json:"notes"`     // what may be unexpected
 
+	// LocalBoot means that the machine boots its own disk. Boots is false then, although nothing is wrong.
+	LocalBoot bool `json:"local_boot,omitempty"`
+
 	Interfaces   []BootInterface    `json:"interfaces"`             // in the order of the node
 	Image        *BootImage         `json:"image,omitempty"`        // nil if the node has none
 	Arguments    []string           `json:"arguments"`              // of the kernel, without those that Samara adds before them
@@ -109,6 +112,11 @@ func Node(ctx context.Context, state fleet.State, n fleet.Node, f Facts) (Explan
 		Arguments:  append([]string{}, n.KernelArgs...),
 		Settings:   bootSettings(why),
 	}
+	if n.BootsLocally() {
+		e.addLocalBoot(state, n)
+		e.addObserved(f.View)
+		return e, nil
+	}
 	boot := state.BootInterfaces(n.Settings)
 	for _, i := range n.Interfaces {
 		boots := slices.ContainsFunc(boot, func(b fleet.Interface) bool { return b.Name == i.Name })
@@ -156,6 +164,23 @@ func Node(ctx context.Context, state fleet.State, n fleet.Node, f Facts) (Explan
 	slices.Sort(e.Obstacles)
 	e.Obstacles = slices.Compact(e.Obstacles)
 	return e, nil
+}
+
+// addLocalBoot explains a node that boots its own disk.
+func (e *Explanation) addLocalBoot(state fleet.State, n fleet.Node) {
+	e.LocalBoot, e.Arguments = true, []string{}
+	e.Settings = slices.DeleteFunc(e.Settings, func(p fleet.Provenance) bool {
+		head, _, _ := strings.Cut(p.Field, ".")
+		return !slices.Contains([]string{"profiles", "local_boot", "ready_port", "interfaces"}, head)
+	})
+	for _, i := range n.Interfaces {
+		network, _ := state.NetworkOfInterface(i)
+		iface := BootInterface{Name: i.Name, MAC: i.MAC, IP: state.AddressOf(i), Network: network.Name, Answer: "none"}
+		if network.DHCP == fleet.DHCPFull && slices.Contains(n.BootMACs(network), i.MAC) {
+			iface.Answer = "its address, and nothing to boot, so that its firmware goes on to its disk"
+		}
+		e.Interfaces = append(e.Interfaces, iface)
+	}
 }
 
 // addDisks notes what the next boot of a node destroys or refuses.
@@ -400,7 +425,7 @@ func (e *Explanation) addObserved(v nodestate.NodeView) {
 // bootSettings returns the fields that a boot depends on.
 func bootSettings(why []fleet.Provenance) []fleet.Provenance {
 	heads := []string{"profiles", "image", "kernel_version", "kernel_args", "init", "root", "system_overlays", "runtime_overlays", "primary_network", "asset_key", "discover"}
-	heads = append(heads, "secure_boot", "attestation")
+	heads = append(heads, "secure_boot", "attestation", "local_boot", "ready_port")
 	out := []fleet.Provenance{}
 	for _, p := range why {
 		head, _, _ := strings.Cut(p.Field, ".")

@@ -77,7 +77,8 @@ type nodeObservation struct {
 	node         fleet.Node
 	boot         fleet.Boot // the newest; the zero value if none was seen
 	warnings     []fleet.Warning
-	external     bool // another server boots the node
+	external     bool // another server boots the node, or its own disk
+	local        localBoot
 	placeholders placeholders
 }
 

@@ -26,13 +26,16 @@ const (
 	LabelMaintenance = "maintenance"
 	LabelBurnIn      = "burn-in"
 	LabelUpdating    = "updating"
+
+	LabelLocal   = "local"
+	LabelUnready = "unready"
 )
 
 // Labels returns the words that tables show in place of a state.
 func Labels() []string {
 	return []string{
 		DownOff, DownRebooting, DownPanic, DownDead, LabelUnknown, LabelFlapping, LabelMaintenance, LabelBurnIn,
-		LabelUpdating,
+		LabelUpdating, LabelLocal, LabelUnready,
 	}
 }
 
@@ -54,6 +57,9 @@ type Liveness struct {
 
 	// UpdatingFirmware is set from the start of a rollout's firmware update until the node is back.
 	UpdatingFirmware bool `json:"updating_firmware,omitempty"`
+
+	// LocalSystem is ready, unready or unchecked for a machine that boots its own disk, by its ready port.
+	LocalSystem string `json:"local_system,omitempty"`
 }
 
 // Label returns the word that tables show in place of the state.
@@ -70,6 +76,10 @@ func (l Liveness) label(state string) string {
 		return LabelMaintenance
 	case l.Down != "":
 		return l.Down
+	case l.LocalSystem == LocalUnready:
+		return LabelUnready
+	case l.LocalSystem != "":
+		return LabelLocal
 	case l.BurningIn:
 		return LabelBurnIn
 	case l.Unconfirmed:
@@ -84,7 +94,7 @@ func (l Liveness) label(state string) string {
 func (f nodeObservation) liveness(d diagnosis, now time.Time) Liveness {
 	b := f.boot
 	if d.state == StateExternal {
-		return Liveness{}
+		return f.local.liveness(f.placeholders.state, f.node.Name, now)
 	}
 	l := Liveness{
 		Unconfirmed:      b.Unconfirmed,
@@ -157,6 +167,9 @@ func (o Observations) downAs(value string) (func(node string) bool, error) {
 // for others.
 func (v NodeView) LivenessNote() string {
 	var notes []string
+	if note := v.localNote(); note != "" {
+		notes = append(notes, note)
+	}
 	if v.Down != "" {
 		notes = append(notes, map[string]string{
 			DownOff:       "it was switched off on purpose",

@@ -25,7 +25,7 @@ const (
 
 	StateQuarantined = "quarantined" // it is up and fails a health check: jobs must not run there
 
-	StateExternal = "external" // another server boots it (fleet.State.Netboots), and it does not run an image of this cluster now
+	StateExternal = "external" // it is not booted from here (fleet.State.Netboots), and runs no image of this cluster
 )
 
 // States returns the states that a NodeView can have.
@@ -213,7 +213,11 @@ func (o Observations) drift(node string) string {
 func (o Observations) ofNode(n fleet.Node) nodeObservation {
 	superseded := func(w fleet.Warning) bool { return outdated(o.state, w) }
 	warnings := slices.DeleteFunc(slices.Clone(o.warnings[n.Name]), superseded)
-	return nodeObservation{n, o.latest[n.Name], warnings, o.external[n.Name], o.placeholders}
+	f := nodeObservation{n, o.latest[n.Name], warnings, o.external[n.Name], o.local[n.Name], o.placeholders}
+	if f.boot.Local { // nothing that is expected of an agent's boot applies to it
+		f.local.boot, f.boot = f.boot, fleet.Boot{}
+	}
+	return f
 }
 
 // View returns the view of a node.

@@ -12,7 +12,8 @@ import (
 type Roster struct {
 	state      fleet.State
 	byChoice   map[imageChoice][]string // the nodes that boot from this cluster
-	external   map[string]bool          // the nodes that another server boots
+	external   map[string]bool          // the nodes that another server boots, or their own disks
+	local      map[string]localBoot     // the latter
 	secureBoot map[string]bool          // the nodes with that setting
 	own        map[string]netip.Addr    // see NodeView.OwnAddress
 }
@@ -29,12 +30,16 @@ func NewRoster(state fleet.State, nodes iter.Seq[fleet.Node]) Roster {
 		state:      state,
 		byChoice:   map[imageChoice][]string{},
 		external:   map[string]bool{},
+		local:      map[string]localBoot{},
 		secureBoot: map[string]bool{},
 		own:        map[string]netip.Addr{},
 	}
 	for n := range nodes {
 		if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 || state.AddressOf(i) != i.IP {
 			r.own[n.Name] = state.AddressOf(i)
+		}
+		if n.BootsLocally() {
+			r.local[n.Name] = localBoot{isSet: true, port: n.ReadyPort}
 		}
 		if !state.Netboots(n) {
 			r.external[n.Name] = true

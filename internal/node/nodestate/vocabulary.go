@@ -17,7 +17,7 @@ func IsAlive(b fleet.Boot, now time.Time) bool { return !b.IsSilent(now) }
 
 // HasAgent reports whether a node has an agent that can be asked to reboot it. Otherwise only its BMC can do that.
 func HasAgent(b fleet.Boot, now time.Time) bool {
-	return IsAlive(b, now) && b.Reached(fleet.PhaseManifest)
+	return IsAlive(b, now) && b.Reached(fleet.PhaseManifest) && !b.Local
 }
 
 // IsUp reports whether the operating system of a node runs, healthy or not.

@@ -37,6 +37,7 @@ type Journal struct {
 	grace    grace
 	outages  []Outage // by their start
 	view     view
+	local    map[string]*localMachine // by node
 
 	inventories     map[string]inventory // the last one, by node
 	inventoryChange uint64               // the change by which this controller last received one

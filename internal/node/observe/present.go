@@ -181,10 +181,7 @@ func (j *Journal) present(r *record, now time.Time) fleet.Boot {
 func (j *Journal) Present(node string) fleet.Boot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if r := j.records[node]; r != nil {
-		return j.present(r, j.now())
-	}
-	return fleet.Boot{}
+	return j.presentOf(node, j.now())
 }
 
 // Latest returns what Present returns, for each node that has a boot.
@@ -194,7 +191,12 @@ func (j *Journal) Latest() map[string]fleet.Boot {
 	latest := make(map[string]fleet.Boot, len(j.records))
 	now := j.now()
 	for node, r := range j.records {
-		if b := j.present(r, now); b.Node != "" {
+		if b := j.present(r, now); b.Node != "" && j.local[node] == nil {
+			latest[node] = b
+		}
+	}
+	for node := range j.local {
+		if b := j.presentOf(node, now); b.Node != "" {
 			latest[node] = b
 		}
 	}

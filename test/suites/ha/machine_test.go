@@ -119,22 +119,28 @@ func (m *machine) listen(conn *net.UDPConn) {
 	}
 }
 
-// enroll has a machine fetch its script, its lease and its certificate.
-func (h *head) enroll(ctx context.Context, m *lab.Host) (e lab.Enrollment, err error) {
+// script has a machine fetch its boot script.
+func (h *head) script(m *lab.Host) (string, error) {
 	firmware := http.Client{Transport: &http.Transport{DialContext: m.Dialer(false), DisableKeepAlives: true}}
 	resp, err := firmware.Get(fmt.Sprintf("http://%s:%d/boot/%s", h.Host.Address, fleet.DefaultPorts.Boot, m.MAC))
 	if err != nil {
-		return e, err
+		return "", err
 	}
 	defer resp.Body.Close()
 	script, err := io.ReadAll(resp.Body)
+	return string(script), err
+}
+
+// enroll has a machine fetch its script, its lease and its certificate.
+func (h *head) enroll(ctx context.Context, m *lab.Host) (e lab.Enrollment, err error) {
+	script, err := h.script(m)
 	if err != nil {
 		return e, err
 	}
 	if _, err := m.RequestLease(ctx); err != nil {
 		return e, err
 	}
-	return m.Enroll(ctx, string(script), m.MAC)
+	return m.Enroll(ctx, script, m.MAC)
 }
 
 // run is the agent of one boot. It returns when the node reboots, or ctx ends.
