@@ -34,6 +34,7 @@ type Args struct {
 	Links       []Link           // samara.links: the devices from the boot port up to the one with the address
 	Init        string           // init
 	Rescue      bool             // samara.rescue
+	Drivers     Drivers          // rd.driver.blacklist, rd.driver.pre and rd.driver.post
 }
 
 // maxAddresses limits the lists of addresses.
@@ -91,6 +92,8 @@ func Parse(text string) (Args, error) {
 			c.Init = value
 		case "samara.rescue":
 			c.Rescue = true
+		default:
+			c.Drivers.add(key, value)
 		}
 		if err != nil {
 			problems = append(problems, fmt.Errorf("%s: %w", key, err))

@@ -25,6 +25,7 @@ func TestRulesGiveWayToTheBootInterface(t *testing.T) {
 	for name, c := range map[string]struct{ file, cmdline, want, note string }{
 		"no rules":             {want: all},
 		"another card":         {cmdline: "rd.driver.blacklist=x,other", want: "boot core loop rng"},
+		"dracut's old name":    {cmdline: "rdblacklist=other", want: "boot core loop rng"},
 		"by the kernel's list": {cmdline: "module_blacklist=other", want: "boot core loop rng"},
 		"what the agent uses":  {cmdline: "modprobe.blacklist=loop,rng", want: "boot core loop other"},
 		"harmless options":     {file: "options core a\n", cmdline: "core.b", want: "boot core(a b) loop other rng"},

@@ -43,7 +43,7 @@ func (r *moduleRules) addCommandLine(text string) {
 		key, value, hasValue := strings.Cut(arg, "=")
 		module, option, isOption := strings.Cut(key, ".")
 		switch {
-		case key == "modprobe.blacklist", key == "rd.driver.blacklist":
+		case key == "modprobe.blacklist", key == "rd.driver.blacklist", key == "rdblacklist":
 			addNames(r.blacklisted, key, value)
 		case underscores(key) == "module_blacklist": // which the kernel enforces
 			addNames(r.blocked, key, value)

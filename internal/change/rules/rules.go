@@ -252,7 +252,7 @@ func Check(c Change) (warnings []string, err error) {
 		}
 	}
 	return slices.Concat(warnings, unusedProfileWarnings(c), slurmMemoryWarnings(c), slurmMismatchWarnings(c),
-		kubernetesWarnings(c)), nil
+		kubernetesWarnings(c), dracutWarnings(c)), nil
 }
 
 // unusedProfileWarnings tries the changed profiles that no node has. They are not refused: a node's other profiles may
