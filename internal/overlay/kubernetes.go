@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"strings"
 
 	"github.com/samara-hpc/samara/internal/config/kubetags"
 )
@@ -12,7 +13,7 @@ import (
 // A kubernetesWorker is what the templates of samara.kubernetes read.
 type kubernetesWorker struct {
 	Distribution, Server string
-	Address              string   // the node's own; "" if it has none yet
+	Address              string   // the node's own, or two with a comma between them; "" if it has none yet
 	Labels, Taints       []string // as a kubelet takes them
 }
 
@@ -23,7 +24,8 @@ func (d *root) Kubernetes() (kubernetesWorker, error) {
 	w, faults := kubetags.Parse(d.reads(inSettings).resolved.Settings)
 	primary, _ := d.site.State.Primary(d.reads(inNetDevs).interfaces)
 	k := kubernetesWorker{Distribution: w.Distribution, Server: w.Server, Labels: w.KubeletLabels()}
-	k.Address = textOf(d.site.State.AddressOf(primary))
+	addresses, _ := w.Addresses(d.site.State, primary) // the rules report a missing one, and the node still boots
+	k.Address = strings.Join(addresses, ",")
 	for _, t := range w.Taints {
 		k.Taints = append(k.Taints, t.String())
 	}

@@ -14,7 +14,11 @@ import (
 
 var kubernetesRule = rule{
 	overlays: []string{fleet.KubernetesOverlay},
-	faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(kubetags.Parse(n.Settings)) },
+	faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
+		w, faults := kubetags.Parse(n.Settings)
+		primary, _ := s.Primary(n.Settings)
+		return append(faults, faultsOf(w.Addresses(s, primary))...)
+	},
 }
 
 // kubernetesWarnings returns the hazards for workers of Kubernetes that are new with a change.

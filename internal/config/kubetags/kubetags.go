@@ -1,4 +1,5 @@
-// Package kubetags reads the tags of a worker of Kubernetes: its distribution, its server, its labels and its taints.
+// Package kubetags reads the tags of a worker of Kubernetes: its distribution, server, labels and taints, and
+// its address families.
 package kubetags
 
 import (
@@ -12,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // The distributions, as the tag kubernetes names them. The default is Kubeadm.
@@ -36,6 +38,7 @@ type Worker struct {
 	Server       string // a URL; "" if a kubeadm node uses the API server of the controllers
 	Labels       map[string]string
 	Taints       []Taint
+	Families     []string // "ipv4" and "ipv6", the primary one first; nil for the family of the node's own address
 }
 
 // A Taint keeps pods that do not tolerate it away from a Node. No two of a Node have the same key and effect.
@@ -68,7 +71,7 @@ func Of(state fleet.State, node string) (Worker, bool) {
 }
 
 // Names are the tags that Parse reads.
-var Names = []string{"kubernetes", "kubernetes_server", "kubernetes_labels", "kubernetes_taints"}
+var Names = []string{"kubernetes", "kubernetes_server", "kubernetes_labels", "kubernetes_taints", "kubernetes_families"}
 
 // Parse reads the tags of a resolved node.
 func Parse(s fleet.Settings) (Worker, tagvalue.Faults) {
@@ -82,6 +85,14 @@ func Parse(s fleet.Settings) (Worker, tagvalue.Faults) {
 		r.Fail("%s needs the URL of its server, such as https://10.1.0.9:%d", w.Distribution, port)
 	} else if err := CheckServer(w.Server); w.Server != "" && err != nil {
 		r.Fail("%v", err)
+	}
+	r.Field = familiesField
+	for _, word := range tagvalue.Words(strings.ToLower(s.Tags["kubernetes_families"])) {
+		if word != "ipv4" && word != "ipv6" {
+			r.Fail("%.40q is no address family; want ipv4, ipv6 or both, such as ipv4,ipv6", word)
+		} else {
+			w.Families = orderedset.Add(w.Families, word)
+		}
 	}
 	w.Labels = parseLabels(&r, s)
 	r.Field = "tags.kubernetes_taints"
@@ -99,6 +110,34 @@ func Parse(s fleet.Settings) (Worker, tagvalue.Faults) {
 		}
 	}
 	return w, r.Faults
+}
+
+const familiesField = "tags.kubernetes_families"
+
+// Addresses returns the addresses of the Node, given the primary interface of its node. A family for which that has no
+// address is a fault, unless it has no address at all yet.
+func (w Worker) Addresses(state fleet.State, primary fleet.Interface) ([]string, tagvalue.Faults) {
+	own := state.AddressOf(primary)
+	switch {
+	case !own.IsValid():
+		return nil, nil
+	case w.Families == nil:
+		return []string{own.String()}, nil
+	}
+	var addresses []string
+	r := tagvalue.Reader{Field: familiesField}
+	for _, family := range w.Families {
+		address, flag := primary.IP, "--ip"
+		if family == "ipv6" {
+			address, flag = primary.IP6, "--ip6"
+		}
+		if address.IsValid() {
+			addresses = append(addresses, address.String())
+		} else {
+			r.Fail("%q needs such an address on the primary interface, %s; set it with %s", family, primary.Name, flag)
+		}
+	}
+	return addresses, r.Faults
 }
 
 // parseLabels returns the rack, and the labels in the tag kubernetes_labels. Each has the value of the tag that is

@@ -1,6 +1,8 @@
 package kubetags
 
 import (
+	"fmt"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -41,6 +43,7 @@ func TestWrongTagsAreNamed(t *testing.T) {
 		{"kubernetes_labels", "kubernetes.io/hostname", "sets by itself"},
 		{"kubernetes_labels", ControlPlaneLabel, "sets by itself"},
 		{"kubernetes", "rke2", "tags.kubernetes_server: rke2 needs the URL of its server, such as https://10.1.0.9:9345"},
+		{"kubernetes_families", "dual", `"dual" is no address family`},
 		{"kubernetes_server", "10.1.0.9:6443", "no URL"},
 		{"kubernetes_server", "https://user:password@api", "no URL"},
 		{"kubernetes_server", "https://", "no URL"},
@@ -58,6 +61,31 @@ func TestWrongTagsAreNamed(t *testing.T) {
 		tags[c.tag] = c.value
 		if _, faults := Parse(fleet.Settings{Tags: tags}); len(faults) != 1 || !strings.Contains(faults[0].Error(), c.want) {
 			t.Errorf("%s=%q: got %v, want %q", c.tag, c.value, faults, c.want)
+		}
+	}
+}
+
+func TestNodeHasTheAddressesOfItsFamilies(t *testing.T) {
+	four := fleet.Interface{Name: "default", IP: netip.MustParseAddr("10.1.0.11")}
+	both := four
+	both.IP6 = netip.MustParseAddr("fd00:1::11")
+	for name, c := range map[string]struct {
+		tag         string
+		primary     fleet.Interface
+		want, fault string
+	}{
+		"without the tag": {"", both, "10.1.0.11", ""},
+		"IPv4 first":      {"ipv4,ipv6", both, "10.1.0.11 fd00:1::11", ""},
+		"IPv6 first":      {"IPv6 IPv4 ipv6", both, "fd00:1::11 10.1.0.11", ""},
+		"IPv6 alone":      {"ipv6", both, "fd00:1::11", ""},
+		"no address yet":  {"ipv4,ipv6", fleet.Interface{}, "", ""},
+		"one is missing":  {"ipv4,ipv6", four, "10.1.0.11", "set it with --ip6"},
+	} {
+		w, _ := Parse(fleet.Settings{Tags: map[string]string{"kubernetes_families": c.tag}})
+		got, faults := w.Addresses(fleet.State{}, c.primary)
+		if strings.Join(got, " ") != c.want || (faults == nil) != (c.fault == "") ||
+			!strings.Contains(fmt.Sprint(faults.Err()), c.fault) {
+			t.Errorf("%s: got %q, %v, want %q, %q", name, got, faults, c.want, c.fault)
 		}
 	}
 }

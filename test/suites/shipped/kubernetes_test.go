@@ -3,12 +3,14 @@
 package shipped
 
 import (
+	"net/netip"
 	"reflect"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rules"
 )
 
 // workers returns a cluster with the workers n1 and n2 of a distribution.
@@ -67,5 +69,23 @@ func TestAgentsOfK3sAndRKE2GetALastingPassword(t *testing.T) {
 	}
 	if other := workers("k3s").machine(t, "n2").file(password); len(passwords) != 1 || passwords[other] {
 		t.Errorf("n1 has the passwords %v and n2 has %q, want one of each", passwords, other)
+	}
+}
+
+func TestWorkersOfADualStackClusterGetBothAddresses(t *testing.T) {
+	t.Parallel()
+	for distribution, file := range map[string]string{
+		"kubeadm": "/usr/local/sbin/samara-kubelet",
+		"k3s":     "/etc/rancher/k3s/config.yaml.d/50-samara.yaml",
+		"rke2":    "/etc/rancher/rke2/config.yaml.d/50-samara.yaml",
+	} {
+		c := workers(distribution)
+		c.nodes[0].Tags["kubernetes_families"] = "ipv4,ipv6"
+		if state, err := c.state(fleet.OverlayVersion); err != nil || len(rules.Violations(state)) != 1 {
+			t.Errorf("%s without an IPv6 address: got %v, %v, want one violation", distribution, err, rules.Violations(state))
+		}
+		c.nodes[0].Interfaces[0].IP6 = netip.MustParseAddr("fd00:1::11")
+		c.machine(t, "n1").prints(`grep -oP 'node-ip(=|: ")\K[^ "]*' `+file+`; grep ipv6 /etc/sysctl.d/60-samara-*`,
+			"10.1.0.11,fd00:1::11\nnet.ipv6.conf.all.forwarding = 1")
 	}
 }
