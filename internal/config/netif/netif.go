@@ -129,6 +129,7 @@ func ParseWithServers(s fleet.State, of fleet.Settings, servers func(fleet.Netwo
 	p.nameBootPorts()
 	for _, l := range p.Links {
 		p.checkDevice(l)
+		p.checkLower(l)
 		p.checkTagNames(l)
 	}
 	slices.SortFunc(p.Links, func(a, b *Link) int {

@@ -220,7 +220,7 @@ func TestFaultsNameFieldAndReason(t *testing.T) {
 		"v device=eth0.7; w device=eth1.8":                         {Doubt, "w.tags.parent_device", "set its device"},
 		"v vlan_id=7 parent_device=w; w vlan_id=8 parent_device=v": {Fatal, "w.tags.parent_device", "on top of it"},
 		"v device=eth1.7 mtu=9000; " + data + "mtu=1500":           {Doubt, "v.mtu", "cannot exceed"},
-		"v device=eth1.7 mtu=9000; " + data:                        {Warning, "v.mtu", "give that interface 9000 too"},
+		"v device=eth1.7 mtu=9000; " + data:                        {Warning, "v.mtu", "set the MTU 9000 there too"},
 		"v device=eth0.5 vlan_id=6":                                {Warning, "v.device", "makes it VLAN 6"},
 		bootLine + " device=eno1.321":                              {Warning, "default.type", "set the type vlan"},
 		bond + "; v device=bond0.7 master=b":                       {Fatal, "v.tags.master", "lies below it"},

@@ -149,9 +149,6 @@ func misspeltAs(l *Link, missing string) string {
 	return "; did you mean " + missing + " for the tag " + slices.Min(names) + "?"
 }
 
-// ethernetMTU is the MTU of a port or bond that has no other in its settings.
-const ethernetMTU = 1500
-
 func (p *parser) setParent(l *Link, name string) {
 	const field = "tags.parent_device"
 	parent := p.find(name)
@@ -176,8 +173,6 @@ func (p *parser) setParent(l *Link, name string) {
 		l.Parent, parent.VLANs = parent, append(parent.VLANs, l)
 		if parent.MTU != 0 && l.MTU > parent.MTU {
 			p.doubt(l, "mtu", "%d is more than the MTU of %q, %d; a VLAN cannot exceed its parent", l.MTU, name, parent.MTU)
-		} else if parent.MTU == 0 && l.MTU > ethernetMTU {
-			p.warn(l, "mtu", "a VLAN cannot exceed its parent, and %q has no MTU; give that interface %d too", name, l.MTU)
 		}
 	}
 }
