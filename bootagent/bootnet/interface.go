@@ -359,6 +359,9 @@ func (b *Interface) configure() error {
 		want.Flags, family = unix.IFA_F_NODAD, netlink.FAMILY_V6
 		b.Duplicate = findDuplicate(l, a)
 		stopAutoconfiguration(b.Name)
+		if !slices.ContainsFunc(b.Lease.Routes, func(r Route) bool { return r.To.Bits() == 0 }) {
+			keepAdvertisedRoute(b.Name)
+		}
 	}
 	old, err := netlink.AddrList(l, family)
 	if err != nil {

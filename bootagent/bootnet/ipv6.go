@@ -74,6 +74,13 @@ func stopAutoconfiguration(device string) {
 	_ = os.WriteFile(path.Join("/proc/sys/net/ipv6/conf", device, "autoconf"), []byte("0"), 0)
 }
 
+// keepAdvertisedRoute lets the kernel keep and renew a default route from router advertisements after forwarding is
+// switched on, as Kubernetes and Docker do. By default it would delete that route (ip-sysctl.rst, accept_ra).
+func keepAdvertisedRoute(device string) {
+	// The node boots without this setting, because nothing forwards packets yet.
+	_ = os.WriteFile(path.Join("/proc/sys/net/ipv6/conf", device, "accept_ra"), []byte("2"), 0)
+}
+
 // findDuplicate returns the MAC address of a neighbour that has an IPv6 address, or "". The interface must not have the
 // address yet: the kernel then ignores the answer.
 func findDuplicate(l netlink.Link, a netip.Addr) string {

@@ -110,6 +110,22 @@ func TestConfigureByDHCPv6(t *testing.T) {
 	}
 }
 
+func TestAdvertisedRouteOutlastsForwarding(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	plug6(t)
+	_, err := port6().Configure(t.Context())
+	must(t, err)
+	for ip(t, "-6 route show default") == "" {
+		time.Sleep(10 * time.Millisecond) // inNamespace ends a test that hangs
+	}
+	must(t, os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0))
+	if got := ip(t, "-6 route show default"); !strings.Contains(got, "via fe80::1") {
+		t.Errorf("got the default route %q, want the advertised one", got)
+	}
+}
+
 func TestADuplicateAddressIsReported(t *testing.T) {
 	if !inNamespace(t) {
 		return
