@@ -14,12 +14,12 @@ import (
 // This file gives templates the settings that have types: mounts, users, time and MIG. The packages that parse
 // them also serve internal/change/rules. A fault fails the template, unless one of overlay version 1 calls the method.
 
-// overlayVersion returns the overlay version of the cluster. It is no input, since it is a part of templateID.
-func (d *root) overlayVersion() int { return d.site.State.OverlayVersion() }
+// OverlayVersion returns the overlay version of the cluster. It is no input, since it is a part of templateID.
+func (d *root) OverlayVersion() int { return d.site.State.OverlayVersion() }
 
 // failAfterVersion1 returns the first fault, but not at overlay version 1, where a node keeps the files that it has.
 func (d *root) failAfterVersion1(faults tagvalue.Faults) error {
-	if d.overlayVersion() == 1 {
+	if d.OverlayVersion() == 1 {
 		return nil
 	}
 	return faults.Err()
@@ -85,8 +85,8 @@ func (d *root) MigProfiles() ([]string, error) {
 // LocalUsers returns the users of the resource localusers, the first of each name. No rule checks them for cloud-init,
 // since it depends on the image whether anything reads them.
 func (d *root) LocalUsers() ([]accounts.User, error) {
-	users, faults := accounts.ParseUsers(d.resource("localusers"), d.overlayVersion())
-	if faults != nil && d.overlayVersion() == 1 {
+	users, faults := accounts.ParseUsers(d.resource("localusers"), d.OverlayVersion())
+	if faults != nil && d.OverlayVersion() == 1 {
 		d.refuse(faults[0].Error())
 		return nil, nil
 	}
@@ -139,7 +139,7 @@ type mergedAccounts struct {
 }
 
 func (d *root) accounts() (accounts.Result, error) {
-	version := d.overlayVersion()
+	version := d.OverlayVersion()
 	d.reads(inImageFiles)
 	d.reads(inSecrets)
 	now := mergedAccounts{image: d.image, users: d.resource("localusers"), groups: d.resource("localgroups")}

@@ -52,6 +52,23 @@ func TestSystemdVerifiesKdumpService(t *testing.T) {
 	m.rejects("/usr/local/sbin/samara-kdump nfs.example:/srv/crash", "the image has no kexec")
 }
 
+// Not every kernel that runs this test has bonds. So directories stand for sysfs, and ip only prints its arguments.
+func TestKdumpMakesABondOnlyForLACP(t *testing.T) {
+	t.Parallel()
+	m := machineOf(t, nodeWithTag("samara.kdump", "kdump_nfs", "10.1.0.5:/srv/crash"))
+	for mode, want := range map[string]string{
+		"active-backup 1": "link set eth0 up\naddress add 10.1.0.11/32 dev eth0\nroute add 10.1.0.5 dev eth0",
+		"802.3ad 4": "bonding\nlink add name lacp type bond mode 802.3ad miimon 100 lacp_rate fast\n" +
+			"link set eth0 master lacp\nlink set lacp up\naddress add 10.1.0.11/32 dev lacp\nroute add 10.1.0.5 dev lacp",
+	} {
+		m.prints(`port=/eth0 root=/run; mkdir -p /eth0/master/bonding; echo `+mode+` >/eth0/master/bonding/mode
+			add_module() { echo "$1"; }; ip() { echo "$*"; }
+			echo port=eth0 address=10.1.0.11 server=10.1.0.5 gateway= >/run/settings
+			eval "$(sed -n '/^if grep/,/^fi/p' /usr/local/sbin/samara-kdump)"; . /run/settings
+			eval "$(sed -n '/^configure_port/,/^}/p' /usr/local/libexec/samara-kdump-init)"; configure_port`, want)
+	}
+}
+
 func TestWrongLogServersAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ overlay, tag, value string }{
