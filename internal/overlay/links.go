@@ -51,6 +51,10 @@ type Link struct {
 	// For a link with an address in an IPv6 network.
 	Boot6    bool `json:",omitempty"` // whether the address that the agent has configured is that one
 	AcceptRA Bool `json:",omitempty"` // whether its default route comes from router advertisements
+
+	// From overlay version 4 on: whether the kernel must read those advertisements even while it forwards packets. That
+	// is the value 2 of accept_ra. systemd-networkd reads them itself.
+	KernelRA bool `json:",omitempty"`
 }
 
 // A Route is a static route.
@@ -164,6 +168,39 @@ func (d *root) ManagedLinks() ([]*Link, error) {
 	return all, err
 }
 
+// dispatcherScript takes the UUIDs of profiles, as a pattern of the shell.
+const dispatcherScript = `#!/bin/sh
+# The kernel reads the router advertisements for these profiles. If NetworkManager read them, it would also wait for
+# an address from DHCPv6, and the node would send from that address.
+case $2 in pre-up | reapply) ;; *) exit 0 ;; esac
+case $CONNECTION_UUID in %s) ;; *) exit 0 ;; esac
+echo 0 >"/proc/sys/net/ipv6/conf/$1/autoconf"
+echo 2 >"/proc/sys/net/ipv6/conf/$1/accept_ra"
+# The kernel sends a router solicitation when it gets a token, which is not needed otherwise.
+solicit() { ip token set ::1 dev "$1" && ip token set :: dev "$1"; }
+# Services that need the network wait until this script ends.
+for second in $(seq 0 19); do
+	[ -z "$(ip -6 route show default dev "$1")" ] || break
+	[ $((second %% 4)) != 0 ] || solicit "$1" || exit
+	sleep 1
+done`
+
+// DispatcherScript returns the script that NetworkManager must run for the links with KernelRA; "" if there are none.
+// NetworkManager reads the files of two overlays, and both need the script.
+func (d *root) DispatcherScript() (string, error) {
+	links, err := d.ManagedLinks()
+	var profiles []string
+	for _, l := range links {
+		if l.KernelRA && l.Master == nil {
+			profiles = append(profiles, l.UUID())
+		}
+	}
+	if profiles == nil {
+		return "", err
+	}
+	return fmt.Sprintf(dispatcherScript, strings.Join(profiles, " | ")), err
+}
+
 // A Resolver is what resolv.conf says.
 type Resolver struct{ Servers, Domains []string }
 
@@ -217,7 +254,7 @@ func (d *root) layout() fleet.Digest {
 			l.Addresses[i] = strconv.FormatBool(strings.Contains(address, ":")) + strconv.FormatBool(hasToken)
 		}
 	}
-	known = knownLayout{of.Interfaces, others, digestOf([]any{links, c.Servers, c.Domains, c.AllFaults()})}
+	known = knownLayout{of.Interfaces, others, digestOf([]any{links, c.Servers, c.Domains, c.AllFaults(), c.Outdated})}
 	d.layouts[d.node.id] = known
 	return known.digest
 }
@@ -239,7 +276,19 @@ func (d *root) checkedLinks() (*netif.Config, error) {
 			d.warn(f.String())
 		}
 	}
+	for _, o := range c.Outdated {
+		if d.warnsOfLinks() && d.hasOverlays(o.Overlays...) {
+			d.warn(o.Warning)
+		}
+	}
 	return c, d.checkPartitions(c.Links)
+}
+
+// hasOverlays reports whether each of some overlays is the one being rendered, or is named in the node's settings.
+func (d *root) hasOverlays(names ...string) bool {
+	n := d.reads(inOverlays)
+	has := slices.Concat(n.SystemOverlay, n.RuntimeOverlay, []string{d.overlay})
+	return !slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(has, name) })
 }
 
 // warnsOfLinks reports whether this overlay gives the warnings about interfaces. Several overlays read the same values,
@@ -286,6 +335,7 @@ func newLink(l *netif.Link) *Link {
 		Boot:        l.Boot,
 		Boot6:       l.Boot6,
 		AcceptRA:    newBool(l.AcceptRA),
+		KernelRA:    l.KernelRA,
 		PrimaryPort: l.Master != nil && l.Master.Bond.Primary == l,
 		Connected:   l.Connected(),
 		Rerouted:    l.Rerouted,

@@ -87,8 +87,8 @@ func (f Family) routesAll(l *Link) bool {
 	return l.Up && slices.ContainsFunc(l.Gateways, f.has) || f.hasDefaultRoute(l.from)
 }
 
-// chooseDefaultRoutes sets Rerouted and AcceptRA. A static default route replaces those of the boot and of router
-// advertisements.
+// chooseDefaultRoutes sets Rerouted, AcceptRA and KernelRA. A static default route replaces those of the boot and of
+// router advertisements.
 func (p *parser) chooseDefaultRoutes() {
 	isStatic := func(f Family) bool { return slices.ContainsFunc(p.Links, f.routesAll) }
 	for _, l := range p.Links {
@@ -99,6 +99,7 @@ func (p *parser) chooseDefaultRoutes() {
 		l.Rerouted = l.Boot && !boot.routesAll(l) && isStatic(boot)
 		if network, ok := p.state.NetworkOf(l.from.IP6); ok {
 			l.AcceptRA = new(!network.NoRouter && !network.Gateway.IsValid() && !isStatic(IPv6))
+			l.KernelRA = *l.AcceptRA && p.state.OverlayVersion() >= 4
 		}
 	}
 }

@@ -55,6 +55,7 @@ type Link struct {
 	// AcceptRA says whether the link takes its default route from router advertisements. It is nil unless the link has an
 	// address in an IPv6 network.
 	AcceptRA *bool
+	KernelRA bool // whether the kernel must read them even while it forwards packets; from overlay version 4 on
 
 	Master  *Link // the bond or bridge that it is part of
 	Members []*Link
@@ -88,6 +89,8 @@ type Config struct {
 	Links   []*Link      // in an order in which they can be brought up
 	Servers []netip.Addr // name servers of all links, in the order in which they are asked
 	Domains []string     // search domains of all links, in order
+
+	Outdated []Outdated // what the cluster's overlay version gets wrong for these links
 
 	faults []Fault
 }
@@ -131,6 +134,7 @@ func ParseWithServers(s fleet.State, of fleet.Settings, servers func(fleet.Netwo
 		p.checkDevice(l)
 		p.checkLower(l)
 		p.checkTagNames(l)
+		p.checkVersion(l)
 	}
 	slices.SortFunc(p.Links, func(a, b *Link) int {
 		return cmp.Or(cmp.Compare(a.level(), b.level()), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))

@@ -4,7 +4,6 @@ package shipped
 
 import (
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 
@@ -54,7 +53,7 @@ const asBootedOverIPv6 = `mkdir -p /run/proc /run/network; mount -t proc proc /r
 	echo 0 >/proc/sys/net/ipv6/conf/eth0/autoconf; ip link set eth0 up; ip address add fd00:1::11/60 dev eth0 nodad
 	ip -6 monitor address >/run/addresses.txt &
 	echo 'interface far0 { AdvSendAdvert on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4; prefix fd00:1::/64 { }; };' >/ra
-	advertise() { chmod +x /radvd; nsenter -n -t $router /radvd -C /ra -p /run/radvd.pid -m none; }
+	advertise() { nsenter -n -t $router radvd -C /ra -p /run/radvd.pid -m none; }
 	`
 
 const awaitNetworkd = `index=$(cat /sys/class/net/eth0/ifindex)
@@ -72,7 +71,7 @@ var takeOvers = map[string]string{
 	"netplan": `rm /etc/systemd/network/*samara*; /usr/libexec/netplan/generate
 		sed -i s/PermanentMAC/MAC/ /run/systemd/network/*.network
 		` + startNetworkd + awaitNetworkd,
-	"ifupdown": "ifup --no-scripts -a\n",
+	"ifupdown": "ifup --no-scripts -a >/dev/null\n",
 }
 
 const (
@@ -88,10 +87,6 @@ const (
 // The router advertises a prefix for autoconfiguration. The node must still send from the address that it is known by.
 func TestNetworkServicesTakeOverAnIPv6Boot(t *testing.T) {
 	t.Parallel()
-	radvd, err := os.ReadFile("/usr/sbin/radvd")
-	if err != nil {
-		t.Fatal(err)
-	}
 	const route = "default tags.route1=fd09::/64,fd00:1::252"
 	for service, takeOver := range takeOvers {
 		t.Run(service, func(t *testing.T) {
@@ -103,7 +98,7 @@ func TestNetworkServicesTakeOverAnIPv6Boot(t *testing.T) {
 			deaf := strings.Replace(asBootedOverIPv6, "::11/60", "::11/64", 1) +
 				"echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_ra; advertise\n"
 			const awaitRoute = "await 'ip -6 route show default | grep -q .'\n"
-			onIPv6(t, withAdvertisements, route).machine(t, "n1").with("/radvd", string(radvd)).
+			onIPv6(t, withAdvertisements, route).machine(t, "n1").
 				prints(deaf+takeOver+awaitRoute+printWayOut, "via fe80::1 src fd00:1::11")
 		})
 	}
@@ -130,8 +125,8 @@ func TestNetworkServicesReadAnIPv6OnlyNode(t *testing.T) {
 			wicked:         `accept-ra=disable\n.*local=fd00:1::11/60\n.*gateway=fe80::254`,
 		}},
 		"advertisements": {withAdvertisements, reading{
-			`ignore-auto-dns=true(?s:.*)method=auto(?s:.*)token=::11`, `IPv6AcceptRA=yes`, `echo 1 >\S*/accept_ra`,
-			`IPV6_AUTOCONF=yes\nIPV6_TOKEN=::11`, `accept-ra=host`, "",
+			`method=manual`, `IPv6AcceptRA=yes`, `echo 2 >\S*/accept_ra`,
+			`IPV6_AUTOCONF=no\nIPV6_FORCE_ACCEPT_RA=yes`, `accept-ra=router`, "",
 		}},
 		"no router": {withoutRouter, reading{
 			`method=manual`, `IPv6AcceptRA=no`, `echo 0 >\S*/accept_ra`, `IPV6_AUTOCONF=no`, `accept-ra=disable`, "",

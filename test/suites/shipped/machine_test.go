@@ -27,8 +27,9 @@ import (
 // debian returns the root with the programs. It is also the image of all nodes.
 var debian = sync.OnceValues(func() (string, error) {
 	return lab.ProgramRoot(context.Background(), lab.CacheDir(), []string{
-		"chrony", "cloud-init", "ifupdown", "iproute2", "mount", "munge", "netplan.io", "network-manager", "openssh-server",
-		"passwd", "python3-jsonschema", "rsyslog", "slurm-client", "slurmctld", "slurmd", "systemd", "tzdata", "udev",
+		"chrony", "cloud-init", "dnsmasq-base", "ifupdown", "iproute2", "mount", "munge", "netplan.io", "network-manager",
+		"openssh-server", "passwd", "python3-jsonschema", "radvd", "rsyslog", "slurm-client", "slurmctld", "slurmd",
+		"systemd", "tzdata", "udev",
 	}, log.Printf)
 })
 
