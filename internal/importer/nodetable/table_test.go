@@ -42,6 +42,20 @@ const (
 	cleanNodes = "n1 mac=52:54:00:00:00:01 ip=10.1.0.11; n2 mac=52:54:00:00:00:02 ip=10.1.0.12"
 )
 
+func TestListsOfNamesHaveAnySeparator(t *testing.T) {
+	for text, want := range map[string]string{
+		"name,groups\nn1,\"compute,rack1\"\n":       "n1 groups=compute rack1",
+		"name,profiles\nn1,\"default, gpu\"\n":      "n1 profiles=default gpu",
+		"name,system_overlays\nn1,slurm;munge\n":    "n1 system_overlays=slurm munge",
+		"name,interfaces.default.aliases\nn1,a|b\n": "n1 aliases=a b",
+		"name;kernel_args\nn1;console=ttyS0,9600\n": "n1 kernel_args=console=ttyS0,9600",
+	} {
+		if inv, err := parse(text); err != nil || format(inv.Nodes) != want {
+			t.Errorf("%q: got %q, %v, want %q", text, format(inv.Nodes), err, want)
+		}
+	}
+}
+
 func TestTablesAsPeopleSaveThem(t *testing.T) {
 	replace := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(clean) }
 	wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(replace(",", "\t", "\n", "\r\n"))

@@ -32,6 +32,12 @@ const (
 // placeholders are what people write for no value.
 var placeholders = []string{"-", "--", "---", "–", "—", "?", "n/a", "n.a.", "na", "tbd", "none", "null", "unknown"}
 
+// nameLists are the fields with lists of names, which people also separate as nameSeparators do.
+var (
+	nameLists      = []string{"groups", "profiles", "after", "system_overlays", "runtime_overlays", "interfaces.*.aliases"}
+	nameSeparators = strings.NewReplacer(",", " ", ";", " ", "|", " ")
+)
+
 // isIdentifier reports whether the column's values name something, so that they are never dates or measurements.
 func (c column) isIdentifier() bool {
 	return c.field.Kind == fleet.KindMAC || c.field.Kind == fleet.KindAddress || c.field.Kind == fleet.KindNetmask ||
@@ -54,6 +60,9 @@ func (c column) read(from cell) (value, remark string, err error) {
 	}
 	if c.path == "comment" && strings.ContainsAny(text, "\t\n") {
 		return strings.Join(strings.Fields(text), " "), "line breaks and tabs are read as blanks", nil
+	}
+	if slices.Contains(nameLists, c.field.Path) {
+		text = strings.Join(strings.Fields(nameSeparators.Replace(text)), " ")
 	}
 	isPlaceholder := slices.Contains(placeholders, strings.ToLower(text)) && c.path != "name"
 	if c.check(text) == nil {
