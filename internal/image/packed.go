@@ -113,7 +113,7 @@ func (c packedImage) checkDrivers(ctx context.Context, k kernel) error {
 // warnings lists files that should not be in an image: secrets, which every node could read, and useless initramfs.
 func (c packedImage) warnings(ctx context.Context) ([]string, error) {
 	var w []string
-	secrets := []string{"etc/ssh/ssh_host_*_key", "etc/munge/munge.key", "etc/krb5.keytab", "root/.ssh/id_*"}
+	secrets := []string{"etc/ssh/ssh_host_*_key"}
 	for _, secret := range append(secrets, kubernetesSecrets()...) {
 		for _, name := range c.tree.Glob(secret) {
 			if !strings.HasSuffix(name, ".pub") {
@@ -121,6 +121,7 @@ func (c packedImage) warnings(ctx context.Context) ([]string, error) {
 			}
 		}
 	}
+	w = append(w, siteSecretWarnings(c.tree)...)
 	w = append(w, signingKeyWarnings(c.fsys)...)
 	if name, f := c.tree.Resolve("etc/machine-id"); f != nil && f.Size > 0 {
 		id, err := c.read(ctx, name, 4<<10)

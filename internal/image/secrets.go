@@ -1,0 +1,83 @@
+package image
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+)
+
+// A siteSecret is a kind of file that the recipes of other boot systems copy into images, and that nodes need.
+type siteSecret struct {
+	files   []string
+	content string // an expression that the file matches if it has a secret; "" matches all
+	overlay string // the shipped overlay that gives it to nodes; "" if the site needs its own
+}
+
+func siteSecrets() []siteSecret {
+	return []siteSecret{
+		{files: []string{"etc/munge/munge.key"}, overlay: "munge"},
+		// xCAT's packimage sets root's password, and OpenHPC copies the file of the head node.
+		{files: []string{"etc/shadow"}, content: `(?m)^[^:]+:!*\$\w+\$`, overlay: "syncuser"},
+		{files: []string{"etc/shadow-"}, content: `(?m)^[^:]+:!*\$\w+\$`},
+		{files: []string{"root/.ssh/*", "home/*/.ssh/*", "root/.xcat/*"}, content: `PRIVATE KEY-----`},
+		{files: []string{"etc/sssd/sssd.conf", "etc/sssd/conf.d/*"}, content: `(?m)^\s*ldap_default_authtok\s*=`},
+		{files: []string{"etc/nslcd.conf"}, content: `(?m)^bindpw\s`},
+		{files: []string{"etc/slurm/slurmdbd.conf"}, content: `(?mi)^\s*StoragePass\s*=`},
+		{files: []string{
+			"etc/krb5.keytab", "etc/slurm/*.key", "etc/beegfs/conn*auth*", "etc/ceph/*keyring", "etc/xcat/cfgloc",
+			"etc/xcat/hostkeys/*_key", "etc/xcat/ca/private/*", "etc/pki/entitlement/*-key.pem",
+		}},
+	}
+}
+
+// siteSecretWarnings names the files of siteSecrets that a tree has, and how nodes get them instead.
+func siteSecretWarnings(tree *rootfs.Tree) (warnings []string) {
+	for _, s := range siteSecrets() {
+		hasSecret := regexp.MustCompile(s.content)
+		for _, pattern := range s.files {
+			for _, name := range tree.Glob(pattern) {
+				if content, _ := tree.Read(name, 16<<20); !hasSecret.Match(content) { // a directory has none
+					continue
+				}
+				how := "an overlay that includes it"
+				if s.overlay != "" {
+					how = "the overlay " + s.overlay
+				}
+				warnings = append(warnings, fmt.Sprintf("%s is a secret that every node can read: remove it from the "+
+					"image and import again; if nodes need it, give them %s, and run: samara secret set %s FILE",
+					"/"+name, how, phrase.ShellPath("/"+name)))
+			}
+		}
+	}
+	return warnings
+}
+
+// Preview returns the warnings that an import would give about the files of a tree, which was read from a directory.
+func Preview(ctx context.Context, tree *rootfs.Tree, dir string) ([]string, error) {
+	c := packedImage{fsys: treeFS{tree, dir}, tree: tree}
+	if err := tree.CheckBoot(c.readText(ctx)); err != nil {
+		return nil, err
+	}
+	return c.warnings(ctx)
+}
+
+// A treeFS has the files of a directory that a tree has. It follows links within the tree.
+type treeFS struct {
+	tree *rootfs.Tree
+	dir  string
+}
+
+// Open implements fs.FS.
+func (t treeFS) Open(name string) (fs.File, error) {
+	resolved, f := t.tree.Resolve(name)
+	if f == nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
+	}
+	return os.Open(filepath.Join(t.dir, resolved))
+}
