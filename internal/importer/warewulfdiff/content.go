@@ -18,6 +18,8 @@ type contents struct {
 	site    *overlay.Site
 	secrets []string            // passwords of BMCs, and the lines of secret files
 	last    map[string]compared // by path; most files are the same for all nodes
+
+	lastLost map[string]compared // the same for lost
 }
 
 type compared struct {
@@ -30,7 +32,7 @@ type compared struct {
 const minSecretLine = 8
 
 func newContents(site *overlay.Site) *contents {
-	c := &contents{site: site, last: map[string]compared{}}
+	c := &contents{site: site, last: map[string]compared{}, lastLost: map[string]compared{}}
 	for n := range site.State.ResolveAll() {
 		if len(n.BMC.Password) > 0 {
 			c.secrets = append(c.secrets, string(n.BMC.Password))

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/importer/warewulf"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -32,6 +33,7 @@ const (
 	Owner   Kind = "owner" // or group
 	Content Kind = "content"
 	Stamp   Kind = "stamp" // the content differs only in when and where it was built
+	Lost    Kind = "lost"  // a file that comes with Warewulf has settings that Samara's lacks
 )
 
 // A Difference is one way in which a file differs, for all nodes on which it differs alike.
@@ -40,7 +42,7 @@ type Difference struct {
 	Kind  Kind   `json:"kind"`
 	Nodes string `json:"nodes"`
 	// Expected is set if no file of the site differs: the file comes with Warewulf or Samara, or it is a directory
-	// whose attributes the image decides on, or the kind is Stamp.
+	// whose attributes the image decides on, or the kind is Stamp. A difference of the kind Lost is never expected.
 	Expected bool `json:"expected"`
 
 	Warewulf string `json:"warewulf,omitempty"` // the type, target, mode or owner there
@@ -214,6 +216,9 @@ func (c *comparer) compareNode(b warewulf.BuiltNode) error {
 		if a.Path != "" && z.Path != "" && a.Type == z.Type && a.Digest != z.Digest {
 			found = append(found, c.contents.compare(a, z, words))
 		}
+		if lost, ok := c.contents.lost(a, z); ok && expected {
+			found, expected = []groupKey{lost}, false
+		}
 		for _, d := range found {
 			d.Path, d.Expected = name, expected || d.Kind == Stamp
 			unexpected = unexpected || !d.Expected
@@ -289,26 +294,20 @@ func ownerOf(f fleet.NodeFile) string {
 	return number(f.Owner) + ":" + number(f.Group)
 }
 
-// String returns the result for people. What needs their attention comes last, above the summary.
+// String returns the result for people. What needs their attention comes first.
 func (r Result) String() string {
 	var b strings.Builder
-	for _, part := range []struct {
-		title    string
-		expected bool
-	}{
-		{"Expected: files that come with Warewulf or Samara, directories of the image, and build stamps", true},
-		{"Files of the site that differ", false},
-	} {
-		title := part.title + ":\n"
-		for _, d := range r.Differences {
-			if d.Expected != part.expected {
-				continue
-			}
-			fmt.Fprintf(&b, "%s  %s: node %s: %s\n", title, d.Path, d.Nodes, d.describe())
-			title = ""
-			for line := range strings.Lines(d.Diff) {
-				b.WriteString("      " + line)
-			}
+	expected := map[Kind][]string{}
+	title := "Files that differ:\n"
+	for _, d := range r.Differences {
+		if d.Expected {
+			expected[d.Kind] = orderedset.Add(expected[d.Kind], d.Path)
+			continue
+		}
+		fmt.Fprintf(&b, "%s  %s: node %s: %s\n", title, d.Path, d.Nodes, d.describe())
+		title = ""
+		for line := range strings.Lines(d.Diff) {
+			b.WriteString("      " + line)
 		}
 	}
 	if len(r.Failures) > 0 {
@@ -316,6 +315,16 @@ func (r Result) String() string {
 	}
 	for _, f := range r.Failures {
 		fmt.Fprintf(&b, "  node %s: %s\n", f.Nodes, f.Reason)
+	}
+	if len(expected) > 0 {
+		b.WriteString("Expected, since Samara's agent and overlays replace Warewulf's (-o json has the details):\n")
+	}
+	for _, kind := range slices.Sorted(maps.Keys(expected)) {
+		most := 3
+		if kind == Content { // which are worth a look
+			most = 12
+		}
+		fmt.Fprintf(&b, "  %s: %s\n", kind, phrase.List(expected[kind], most))
 	}
 	fmt.Fprintf(&b, "\ncompared %s of %s: %d the same, %d with expected differences, %d with others\n",
 		phrase.Count(r.Same+r.Expected+r.Unexpected, "file"), phrase.Count(r.Nodes, "node"),
@@ -331,6 +340,8 @@ func (d Difference) describe() string {
 		return "extra: only Samara has this " + d.Samara
 	case d.Kind == Stamp:
 		return "only the time and place of the build differ"
+	case d.Kind == Lost:
+		return "only Warewulf has these settings"
 	case d.Secret:
 		return "the content differs, and is secret"
 	case d.Kind == Content:

@@ -136,7 +136,7 @@ func TestFilesOfWarewulfAndStampsAreExpected(t *testing.T) {
 		"/etc/stamped.ww": "# Host: {{ .BuildHost }}\n# Time: {{ .BuildTime }}\n# Source: {{ .BuildSource }}\na\n",
 	}, func(string) []cpio.Record {
 		return []cpio.Record{
-			cpio.Directory("etc", 0o775), file("init", "a"), file("etc/hostname", "other\n"),
+			cpio.Directory("etc", 0o775), file("init", "a"), file("etc/hostname", "# none\n"),
 			file("etc/stamped", "# Host: old\n# Time: 03-04-2024 10:11:12 CET\n"+
 				"# Source: /var/lib/warewulf/overlays/site/rootfs/etc/stamped.ww\na\n"),
 			cpio.Directory("warewulf/tls", 0o755),
@@ -144,11 +144,32 @@ func TestFilesOfWarewulfAndStampsAreExpected(t *testing.T) {
 	})
 	got := strings.Join(lines(r, true), "\n")
 	for _, want := range []string{
-		"/etc n[1-3] mode: 0775", "/init n[1-3] missing", "/etc/hostname n[1-3] the content differs -other",
+		"/etc n[1-3] mode: 0775", "/init n[1-3] missing", "/etc/hostname n[1-3] the content differs -# none",
 		"/etc/stamped n[1-3] only the time", "/etc/hosts n[1-3] extra",
 	} {
 		if !strings.Contains(got, want) || !r.Matches() {
 			t.Errorf("want %q among the expected differences, and no others; got:\n%s", want, r)
+		}
+	}
+}
+
+func TestASettingThatABuiltInFileLosesIsNotExpected(t *testing.T) {
+	for want, r := range map[string]cpio.Record{
+		"/usr/share/zoneinfo/Asia/Tokyo": cpio.Symlink("etc/localtime", "/usr/share/zoneinfo/Asia/Tokyo"),
+		"10.0.0.9:/home /home":           file("etc/fstab", "proc /proc proc\n10.0.0.9:/home /home nfs\n"),
+		"10.0.0.9 old":                   file("etc/hosts", "127.0.0.1 localhost\n10.0.0.250 head\n10.0.0.9 old\n"),
+		"nameserver 10.0.0.9":            file("etc/resolv.conf", "nameserver 10.0.0.9\n"),
+		"server 10.0.0.9":                file("etc/chrony.conf", "server 10.0.0.9 iburst\nrtcsync\n"),
+		"mia with the id 1500":           file("etc/passwd", "mia:canary:1500:1500::/:/bin/sh\n"),
+		"other":                          file("etc/hostname", "other\n"),
+	} {
+		got := compare(t, map[string]string{"/a": "a"}, func(string) []cpio.Record {
+			return []cpio.Record{file("a", "a"), file("init", "a"), r}
+		})
+		want = fmt.Sprintf("Files that differ:\n  /%s: node n[1-3]: only Warewulf has these settings\n      %s\nExpected",
+			r.Name, want)
+		if text := got.String(); got.Matches() || !strings.HasPrefix(text, want) || strings.Count(text, "\n") > 10 {
+			t.Errorf("want at most 10 lines, beginning with %q; got:\n%s", want, text)
 		}
 	}
 }
