@@ -13,7 +13,6 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/image/oci"
 	"github.com/samara-hpc/samara/internal/importer/importplan"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/importer/nodetable"
@@ -25,7 +24,7 @@ type importer struct {
 	options api.ChangeOptions
 	yes     bool
 
-	noImages, overwrite bool // see siteFlags
+	isSite, noImages, overwrite bool // see siteFlags
 
 	importplan.Plan
 	stored    api.Change                 // what storing the secrets kept and warned of
@@ -42,6 +41,7 @@ func (i *importer) flags(cmd *cobra.Command) {
 // siteFlags is flags for the import of a whole site.
 func (i *importer) siteFlags(cmd *cobra.Command) {
 	i.flags(cmd)
+	i.isSite = true
 	f := cmd.Flags()
 	f.BoolVar(&i.noImages, "no-images", false,
 		"do not import images; nodes whose image the cluster does not have get none")
@@ -65,6 +65,11 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 			return err
 		}
 	}
+	if i.isSite {
+		if err := i.checkResult(cmd.Context()); err != nil {
+			return err
+		}
+	}
 	for _, s := range i.Secrets { // which the dry run lacks, and the change will have
 		isAbout := func(warning string) bool { return strings.Contains(warning, "no secret file "+s.Path+";") }
 		plan.Warnings = slices.DeleteFunc(plan.Warnings, isAbout)
@@ -85,7 +90,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		return err
 	}
 	for _, image := range i.Images {
-		v, err := i.importImage(cmd, image.Path, image.Name, i.options.Message, api.ImageSource{}, oci.Options{})
+		v, err := i.importSiteImage(cmd, image)
 		if err != nil {
 			return fmt.Errorf("image %s from %s: %w; nodes and profiles were not changed", image.Name, image.Path, err)
 		}
@@ -106,6 +111,32 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		r.text = formatChange(ch)
 		return r, err
 	})
+}
+
+// checkResult adds findings about the images of a site, and about the files that its nodes will have.
+func (i *importer) checkResult(ctx context.Context) error {
+	if err := i.CheckImages(ctx); err != nil {
+		return err
+	}
+	after, err := fetch(ctx, i.app, i.SiteAfter)
+	if err != nil { // such as for a viewer, who may preview an import
+		i.Findings = append(i.Findings,
+			migrate.Finding{Outcome: migrate.Unresolved, Text: "none was checked: " + err.Error()})
+		return ctx.Err()
+	}
+	return i.CheckNames(ctx, after, i.exchangeDNS)
+}
+
+// importSiteImage adds the first version of an image, without the files that the site excludes.
+func (i *importer) importSiteImage(cmd *cobra.Command, image migrate.Image) (v fleet.ImageVersion, err error) {
+	progress := i.newProgressBar(cmd)
+	defer progress.close()
+	progress.update(api.Progress{Step: "scan"})
+	tree, _, err := importplan.ReadImage(cmd.Context(), image)
+	if err != nil {
+		return v, err
+	}
+	return i.importTree(cmd, tree, image.Name, i.options.Message, api.ImageSource{Name: image.Path}, progress)
 }
 
 // change makes the edit without images that the cluster does not have, and with the overlays.

@@ -31,13 +31,14 @@ Templates are rendered for every node first; one that fails is left out. Files
 that they include, such as /etc/munge/munge.key, are stored as secrets.
 
 The command reports what it does not take over, what this release does not
-apply, and what it changes, with file names and lines. Then it shows what would
-change here, and asks for confirmation.
+apply, and what it changes, with file names and lines. It also reports secrets in
+images, and host names that nodes cannot resolve. Then it shows what would change
+here, and asks for confirmation.
 
 With --compare, nothing is imported. The command renders the files that each node
 would get, and shows how they differ from the overlay images that Warewulf has
 built. Run wwctl overlay build first. It exits with 0 if all nodes were compared
-and no file of the site differs, and with 1 otherwise.
+and all differences are expected, and with 1 otherwise.
 
 Nothing is changed on the Warewulf server. Import again after changes there: it
 updates nodes and profiles, but not the fields that were changed here, and it
@@ -82,7 +83,7 @@ func (i *importer) compareSite(cmd *cobra.Command, site *warewulf.Site) error {
 			err = i.leaveOutRejected(ctx, c)
 		}
 		if err == nil {
-			imported, err = i.SiteAfter(ctx, c, site)
+			imported, err = i.SiteAfter(ctx, c)
 		}
 		return err
 	})

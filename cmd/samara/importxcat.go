@@ -25,8 +25,9 @@ Groups become profiles, and regular expressions are expanded for each node.
 Switches, the management node and other equipment keep their host names.
 
 The command reports what it does not take over, what is not applied, and what it
-changes, with file names and lines. Then it shows what would change here, and
-asks for confirmation.
+changes, with file names and lines. It also reports secrets in images, and host
+names that nodes cannot resolve. Then it shows what would change here, and asks
+for confirmation.
 
 Import again after changes in xCAT: it updates nodes and profiles, but not the
 fields that were changed here, and it does not add again what was deleted here.

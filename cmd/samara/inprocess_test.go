@@ -2,11 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/miekg/dns"
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
@@ -20,6 +23,9 @@ var scriptVariables = []string{
 func scriptEnvironment() environment {
 	e := hostEnvironment()
 	e.hasAgents = true // the scripts boot no node, and must pass whether or not make has built the agents
+	e.exchangeDNS = func(context.Context, *dns.Msg, netip.AddrPort) (*dns.Msg, error) {
+		return nil, errors.New("no script may ask a name server")
+	}
 	if !e.hasSocket {
 		e.socket = "none.sock" // no script may reach a controller of this machine
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/image/chroot"
+	"github.com/samara-hpc/samara/internal/importer/namecheck"
 	"github.com/samara-hpc/samara/internal/lib/fips"
 	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/lib/identity"
@@ -105,6 +106,8 @@ type environment struct {
 	addresses  func() ([]netip.Prefix, error) // see hostAddresses
 	seesRouter func(netip.Addr) bool          // see hostaddr.SeesRouter
 	isTerminal func(stream any) bool
+
+	exchangeDNS namecheck.Exchange
 }
 
 // hostEnvironment returns the environment on a head node.
@@ -134,6 +137,7 @@ func hostEnvironment() environment {
 			f, ok := stream.(*os.File)
 			return ok && term.IsTerminal(int(f.Fd()))
 		},
+		exchangeDNS: namecheck.ExchangeUDP,
 	}
 }
 

@@ -86,6 +86,8 @@ func (p *parser) readMapping(m *mappingSchema, n *yaml.Node, object reflect.Valu
 			p.readKey(k, key, value, object)
 		case m.named != nil:
 			p.readNamed(m.named, key, value, object)
+		case normalKey(key.Value) == "ipxe_template" && value.Value == "localdisk": // an image could erase that disk
+			p.addError(key, "Samara has no template localdisk; write local_boot: true in its place", "")
 		case normalKey(key.Value) == "ipxe_template":
 			p.addWarning(key, describe(key)+" has no effect: Samara writes boot scripts itself")
 		default:

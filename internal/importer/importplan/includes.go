@@ -140,9 +140,8 @@ func (p *Plan) shippedIncludes(site *warewulf.Site) (all []include) {
 	return all
 }
 
-// shippedOverlays returns the overlays in the lists of imported nodes and profiles that come with Samara, and that the
-// site does not replace.
-func (p *Plan) shippedOverlays(site *warewulf.Site) []string {
+// listedOverlays returns the overlays in the lists of imported nodes and profiles.
+func (p *Plan) listedOverlays() map[string]bool {
 	names := map[string]bool{}
 	for _, o := range p.Edit.Puts {
 		for field, list := range o.Values() {
@@ -153,6 +152,12 @@ func (p *Plan) shippedOverlays(site *warewulf.Site) []string {
 			}
 		}
 	}
+	return names
+}
+
+// shippedOverlays returns the listed overlays that come with Samara, and that the site does not replace.
+func (p *Plan) shippedOverlays(site *warewulf.Site) []string {
+	names := p.listedOverlays()
 	for _, o := range site.Overlays {
 		delete(names, o.Name)
 	}

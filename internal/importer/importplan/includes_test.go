@@ -41,7 +41,7 @@ func templateFindings(t *testing.T, template string) []migrate.Finding {
 	edit, _ := site.Edit(state, nil)
 	state, err = applyToDraft(state, edit)
 	check(err)
-	o, _, err := new(Plan).readSiteOverlay(site.Overlays[0])
+	o, err := new(Plan).readSiteOverlay(site.Overlays[0])
 	check(err)
 	o.Change.Warewulf = new(site.Release())
 	var p Plan

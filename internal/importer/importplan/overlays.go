@@ -25,6 +25,7 @@ type Overlay struct {
 	Files int    `json:"files"` // without directories
 
 	Change api.OverlayChange `json:"-"`
+	size   int               // of its contents
 }
 
 // readOverlays adds the overlays that the people of the site have made or changed. It returns all that it could read,
@@ -41,20 +42,23 @@ func (p *Plan) readOverlays(ctx context.Context, c *api.Client, site *warewulf.S
 			p.note(migrate.NotTaken, "", 0, "owners of files in overlays: only root can import them")
 		}
 	}
-	left := overlaydir.MaxContents
+	var overlays []Overlay
 	for _, o := range site.Overlays {
-		read, size, err := p.readSiteOverlay(o)
-		if err != nil {
+		if read, err := p.readSiteOverlay(o); err != nil {
 			p.note(migrate.NotTaken, o.Path, 0, err.Error())
-			continue
+		} else {
+			overlays = append(overlays, read)
 		}
-		read.Change.Warewulf = new(site.Release())
+	}
+	left := overlaydir.MaxContents
+	for _, o := range append(overlays, p.withoutShadowFiles(site)...) {
+		o.Change.Warewulf = new(site.Release())
 		at := slices.IndexFunc(present, func(v api.OverlayView) bool { return v.Name == o.Name && v.Site })
 		fields := edited[fleet.Ref{Kind: fleet.ObjectOverlay, Name: o.Name}]
 		changed, known := fields[overlayFiles]
-		same := at >= 0 && hasFiles(present[at], read.stored(map[fleet.Digest][]byte{}).Files)
+		same := at >= 0 && hasFiles(present[at], o.stored(map[fleet.Digest][]byte{}).Files)
 		switch {
-		case len(read.Change.Files) == 0:
+		case len(o.Change.Files) == 0:
 			p.note(migrate.NotTaken, o.Path, 0, "the overlay has no file for nodes")
 			continue
 		case same && (present[at].Warewulf == site.Release() || fields["warewulf"]):
@@ -63,17 +67,39 @@ func (p *Plan) readOverlays(ctx context.Context, c *api.Client, site *warewulf.S
 		case fields[""]:
 			p.note(migrate.Kept, o.Path, 0, fmt.Sprintf("overlay %s was deleted", o.Name))
 			continue
-		case size > left:
+		case o.size > left:
 			p.note(migrate.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; import again",
 				overlaydir.MaxContents>>20))
 			continue
 		default:
-			left -= size
-			p.Overlays = append(p.Overlays, read)
+			left -= o.size
+			p.Overlays = append(p.Overlays, o)
 		}
-		all = append(all, read)
+		all = append(all, o)
 	}
 	return all, nil
+}
+
+// withoutShadowFiles returns the overlay that keeps Samara's syncuser from writing /etc/shadow or /etc/gshadow, if the
+// site has its own accounts. Warewulf's syncuser writes neither, and Samara's would add the server's accounts to them.
+func (p *Plan) withoutShadowFiles(site *warewulf.Site) []Overlay {
+	o, listed := Overlay{Name: "syncuser", Change: api.OverlayChange{Replace: true}}, p.listedOverlays()
+	for _, files := range [][2]string{{"/etc/passwd", "/etc/shadow"}, {"/etc/group", "/etc/gshadow"}} {
+		at := slices.IndexFunc(site.Overlays, func(own warewulf.Overlay) bool {
+			return listed[own.Name] && (own.Makes(files[0]) || own.Makes(files[1]))
+		})
+		if at < 0 || !slices.Contains(p.shippedOverlays(site), o.Name) {
+			continue
+		}
+		o.Path = site.Overlays[at].Path
+		absent := fleet.OverlayFile{Path: files[1] + fleet.TemplateSuffix, Type: fleet.TypeAbsent}
+		o.Change.Files = append(o.Change.Files, api.OverlayContent{OverlayFile: absent})
+		p.note(migrate.Changed, o.Path, 0, "it has the site's own accounts, so the overlay syncuser writes no "+files[1])
+	}
+	if o.Path == "" {
+		return nil
+	}
+	return []Overlay{o}
 }
 
 // stored returns o as a cluster stores it, and adds the contents of its files to contents.
@@ -89,8 +115,8 @@ func (o Overlay) stored(contents map[fleet.Digest][]byte) fleet.Overlay {
 	return stored
 }
 
-// readSiteOverlay returns an overlay of the site and the size of its contents.
-func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err error) {
+// readSiteOverlay returns an overlay of the site.
+func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, err error) {
 	read = Overlay{Name: o.Name, Path: o.Path}
 	tree, err := overlaydir.Scan(overlaydir.Root(o.Path), overlaydir.Filter{
 		Takes:   o.Imports,
@@ -100,7 +126,7 @@ func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err 
 		err = tree.Read()
 	}
 	if err != nil {
-		return read, 0, err
+		return read, err
 	}
 	// Warewulf gives nodes the modes and the numbers of owners that are on its disk.
 	files, notes := tree.Import(fleet.Overlay{Name: o.Name}, overlaydir.Options{Modes: true, Owners: os.Geteuid() == 0})
@@ -114,7 +140,7 @@ func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err 
 			continue
 		}
 		read.Files++
-		size += len(f.Content)
+		read.size += len(f.Content)
 		if dir := path.Dir(f.Path); f.Path == "/init" || dir == "/warewulf/init.d" || dir == "/warewulf/wwinit.d" {
 			started = append(started, f.Path)
 		}
@@ -124,7 +150,7 @@ func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err 
 			strings.Join(started, " ")+"; a systemd unit can run them")
 	}
 	if len(read.Change.Files) == 0 || !o.Replaces() {
-		return read, size, nil
+		return read, nil
 	}
 	var replaced []string
 	for _, f := range overlay.Shipped(fleet.OverlayVersion)[o.Name].Files {
@@ -141,7 +167,7 @@ func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err 
 			"overlay %s replaces the one that comes with Samara, which also has %s; samara overlay delete %s restores that",
 			o.Name, strings.Join(replaced, " "), o.Name))
 	}
-	return read, size, nil
+	return read, nil
 }
 
 // hasFiles reports whether the site's files of an overlay are these.

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -29,6 +30,9 @@ type Plan struct {
 
 	// If are the conditions of the change: the cluster must still be the one that the plan was made for.
 	If []fleet.Condition
+
+	siteImages []migrate.Image // all that the site has
+	warewulf   *warewulf.Site  // nil for other systems
 }
 
 // AbsentImages returns the images that objects of the edit use, and that the cluster does not have before the import.
@@ -125,6 +129,7 @@ func (p *Plan) KeepImages() {
 
 // AddImages plans to import the images of a site that the cluster lacks. Nodes get none that cannot be imported.
 func (p *Plan) AddImages(images []migrate.Image, withImages bool) {
+	p.siteImages = images
 	for _, image := range images {
 		switch {
 		case slices.ContainsFunc(p.Target.images, func(v api.ImageView) bool { return v.Name == image.Name }):
@@ -138,6 +143,9 @@ func (p *Plan) AddImages(images []migrate.Image, withImages bool) {
 				Text: fmt.Sprintf("nodes that use it get no image; samara image import %s %s, and import again",
 					phrase.ShellPath(cmp.Or(image.Path, "SOURCE")), phrase.ShellWord(image.Name)),
 			})
+			if image.Excludes != nil {
+				p.note(migrate.NotTaken, image.Excludes.File, 0, "an image that you import yourself keeps the files in this list")
+			}
 		}
 	}
 }

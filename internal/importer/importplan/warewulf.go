@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/namecheck"
 	"github.com/samara-hpc/samara/internal/importer/warewulf"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -26,15 +27,16 @@ func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.S
 		return err
 	}
 	now := p.Target
+	p.warewulf = site
 	p.AddImages(site.Images, withImages)
-	overlays, err := p.readOverlays(ctx, c, site, now.Edited, overwrite)
-	if err != nil {
-		return err
-	}
 	var findings []migrate.Finding
 	var includes []include
 	p.Edit, findings = site.Edit(now.State, now.Edited)
 	p.KeepImages() // which templates read
+	overlays, err := p.readOverlays(ctx, c, site, now.Edited, overwrite)
+	if err != nil {
+		return err
+	}
 	if slices.ContainsFunc(site.Overlays, warewulf.Overlay.HasTemplates) {
 		state, err := p.draft(nil)
 		if err != nil {
@@ -47,7 +49,32 @@ func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.S
 		}
 	}
 	p.Findings = slices.Insert(p.Findings, len(p.Missing), findings...) // after those of images
-	return p.readIncluded(ctx, c, site, append(includes, p.shippedIncludes(site)...), now.Edited, overwrite)
+	includes = append(includes, p.shippedIncludes(site)...)
+	if err := p.readIncluded(ctx, c, site, includes, now.Edited, overwrite); err != nil {
+		return err
+	}
+	var known []string
+	for _, f := range includes {
+		known = append(known, site.IncludedFile(f.Path))
+	}
+	for _, f := range p.Findings {
+		known = append(known, f.File)
+	}
+	p.Findings = append(p.Findings, site.Unused(known)...)
+	return nil
+}
+
+// CheckNames notes the host names in the files of imported nodes that these may be unable to resolve.
+func (p *Plan) CheckNames(ctx context.Context, after *overlay.Site, exchange namecheck.Exchange) error {
+	var nodes []string
+	for _, o := range p.Edit.Puts {
+		if o.Node != nil {
+			nodes = append(nodes, o.Node.Name)
+		}
+	}
+	findings, err := namecheck.Check(ctx, after, nodes, exchange)
+	p.Findings = append(p.Findings, findings...)
+	return err
 }
 
 // draft returns the configuration after the import, with some overlays, for rendering files in this process. An image
@@ -100,8 +127,8 @@ func applyToDraft(state fleet.State, commands ...fleet.Command) (_ fleet.State, 
 	return state, err
 }
 
-// SiteAfter returns what templates would read after the import. Files of images are those on the Warewulf server.
-func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site) (*overlay.Site, error) {
+// SiteAfter returns what templates would read after the import. Files of images are those on the old server.
+func (p *Plan) SiteAfter(ctx context.Context, c *api.Client) (*overlay.Site, error) {
 	overlays, contents, err := p.overlaysAfter(ctx, c)
 	if err != nil {
 		return nil, err
@@ -110,7 +137,7 @@ func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site
 		HostKeySeed: []byte(rand.Text()), // the keys differ from Warewulf's with any seed
 		Content:     func(d fleet.Digest) ([]byte, error) { return contents[d], nil },
 		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) {
-			for _, image := range site.Images {
+			for _, image := range p.siteImages {
 				if image.Name == ref.Name && image.Path != "" {
 					return os.ReadFile(warewulf.ImageFile(image, name))
 				}
@@ -121,7 +148,9 @@ func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site
 	if s.State, err = p.draft(overlays); err != nil {
 		return nil, err
 	}
-	s.Secrets, err = p.secretsAfter(ctx, c, site)
+	if p.warewulf != nil { // other systems have no templates
+		s.Secrets, err = p.secretsAfter(ctx, c)
+	}
 	return s, err
 }
 
@@ -173,7 +202,7 @@ func (p *Plan) overlaysAfter(ctx context.Context, c *api.Client) ([]fleet.Overla
 
 // secretsAfter returns the secret files that the cluster has after the import. No controller hands one out, but a dry
 // run tells whether it is the file on the Warewulf server. Any other gets a content that makes its readers differ.
-func (p *Plan) secretsAfter(ctx context.Context, c *api.Client, site *warewulf.Site) (map[string][]byte, error) {
+func (p *Plan) secretsAfter(ctx context.Context, c *api.Client) (map[string][]byte, error) {
 	present, err := api.ListSecrets.Get(ctx, c)
 	if err != nil {
 		return nil, err
@@ -181,7 +210,7 @@ func (p *Plan) secretsAfter(ctx context.Context, c *api.Client, site *warewulf.S
 	all := map[string][]byte{}
 	for _, s := range present {
 		all[s.Path] = []byte("# a secret of the cluster\n")
-		content, err := readSecretFile(site.IncludedFile(s.Path))
+		content, err := readSecretFile(p.warewulf.IncludedFile(s.Path))
 		if err != nil {
 			continue
 		}

@@ -32,6 +32,14 @@ type Position struct {
 type Image struct {
 	Name string `json:"name"`           // in this cluster
 	Path string `json:"path,omitempty"` // its root directory on this machine; "" if there is none
+
+	Excludes *Excludes `json:"-"` // nil if nodes get all files
+}
+
+// Excludes are the files in the directory of an image that the old system does not give to nodes.
+type Excludes struct {
+	File  string                             // that lists them
+	Match func(name string, isDir bool) bool // name is relative to the root directory
 }
 
 // Edited has the fields of each object that were changed in the cluster, by any but an import. Of a deleted object it
@@ -193,6 +201,9 @@ func (e *Editor) keepEdited(now fleet.State, o fleet.Object, edited map[string]b
 	presentValues, importedValues := maps.Collect(present.Values()), maps.Collect(o.Values())
 	paths := map[string]bool{}
 	maps.Copy(paths, edited)
+	if edited["image"] { // whoever chose an image here wants it to be booted
+		paths[LocalBoot] = true
+	}
 	for path := range presentValues {
 		if f, _ := fleet.FieldByPath(path); !e.system.Has(f) {
 			paths[path] = true
@@ -232,7 +243,7 @@ func (e *Editor) noteStored(o fleet.Object, all fleet.Settings) {
 		}
 		e.Note(outcome, e.PositionOf(o.Ref(), path), o.Ref(), part, value)
 	}
-	if e.State.DisksEnabled() && !BootsOwnDisk(all) {
+	if e.State.DisksEnabled() && !all.BootsLocally() {
 		e.noteDisks(o)
 	}
 }
@@ -240,13 +251,10 @@ func (e *Editor) noteStored(o fleet.Object, all fleet.Settings) {
 // LocalBoot is the setting of a node that boots the system on its own disk.
 const LocalBoot = "local_boot"
 
-// BootsOwnDisk reports whether settings have LocalBoot.
-func BootsOwnDisk(s fleet.Settings) bool { return s.LocalBoot != nil && *s.LocalBoot }
-
 // noteBoot notes a resolved node that boots no image, or that cannot boot.
 func (e *Editor) noteBoot(n fleet.Node) {
 	of := fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}
-	if BootsOwnDisk(n.Settings) {
+	if n.BootsLocally() {
 		e.Note(OwnDisk, Position{}, of, LocalBoot, "they keep the system on their own disks; "+
 			"images, overlays and disk settings do not apply to them")
 	} else if err := netif.CheckBootPort(e.State, n.Settings); err != nil {

@@ -19,6 +19,8 @@ type Outcome string
 const (
 	Unsupported Outcome = "not possible with Samara"
 	NotTaken    Outcome = "not taken over"
+	InImages    Outcome = "found in images"
+	Unresolved  Outcome = "host names that were not confirmed"
 	Kept        Outcome = "not updated, because it was changed here"
 	NotApplied  Outcome = fleet.NotApplied
 	DisksOff    Outcome = "stored, not applied while disks are off (see samara disks enable)"
@@ -32,7 +34,8 @@ const (
 // order returns the place of o in a report.
 func (o Outcome) order() int {
 	return slices.Index([]Outcome{
-		Unsupported, NotTaken, Kept, NotApplied, SwitchedOff, OtherDHCP, DisksOff, OnDisks, OwnDisk, Changed,
+		Unsupported, NotTaken, InImages, Unresolved, Kept, NotApplied,
+		SwitchedOff, OtherDHCP, DisksOff, OnDisks, OwnDisk, Changed,
 	}, o)
 }
 

@@ -100,7 +100,7 @@ func TestNodesKeepWhatTheyTookFromTheServer(t *testing.T) {
 			profiles: lists + ", b: {tags: {localtime: UTC}}", node: `tags: {localtime: ""}`, files: tokyo,
 			field: zone, want: "Asia/Tokyo",
 		},
-		"an unknown time zone": {profiles: lists, field: zone, report: "--tag localtime=VALUE"},
+		"an unknown time zone": {profiles: lists, field: zone, report: "set their tag localtime"},
 		"the time server":      {profiles: lists, field: server, want: "10.0.0.9", report: "ntp_server=10.0.0.9"},
 		"other time servers":   {profiles: lists, node: "tags: {ntp_servers: 10.0.0.7}", field: server},
 		"the NFS server": {

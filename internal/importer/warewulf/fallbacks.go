@@ -53,7 +53,7 @@ func (e *editor) keepFallback(f fallback) {
 		outcome, text := migrate.Changed, fmt.Sprintf("nodes keep %s by the tag %s=%s", f.what, f.tags[0], f.value)
 		if f.value == "" {
 			outcome, text = migrate.NotTaken, fmt.Sprintf("it gives nodes %s, which these files do not name; "+
-				"samara node set NODES --tag %s=VALUE", f.what, f.tags[0])
+				"set their tag %s", f.what, f.tags[0])
 		}
 		e.Add(outcome, e.nodesFile, 0, o.Ref(), "overlay "+f.overlay, text)
 		if !isInUse {

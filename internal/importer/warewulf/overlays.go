@@ -201,10 +201,13 @@ func (s *Site) findOverlays() {
 			switch {
 			case strings.HasPrefix(name, "."):
 			case dir == packaged && own != "" && s.root.has(ofSite) && !s.isBuilt(ofSite): // which replaces it
+				s.use(path.Join(dir, name))
 			case !s.isBuilt(path.Join(dir, name)):
 				s.addOverlay(dir, name, dir == packaged)
 			case s.conf.Nodes[name] == nil:
 				s.noteOverlay(path.Join(dir, name), "it has only *.img files, as Warewulf builds them for a node")
+			default:
+				s.use(path.Join(dir, name))
 			}
 		}
 	}
@@ -213,7 +216,7 @@ func (s *Site) findOverlays() {
 // addOverlay adds what is taken over of an entry in a directory of overlays, and notes the rest.
 func (s *Site) addOverlay(dir, name string, isPackaged bool) {
 	at := path.Join(dir, name)
-	files, changed, err := listOverlay(s.root.path(at))
+	files, changed, err := listOverlay(s.use(at))
 	if isWwinitCopy(name, files) {
 		s.wwinitCopies = append(s.wwinitCopies, name)
 	}

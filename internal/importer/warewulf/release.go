@@ -103,7 +103,7 @@ func (s *Site) findDefaults() {
 		switch file := s.root.path(name); {
 		case !s.root.has(name) || file == s.defaultsFile:
 		case s.defaultsFile == "" && (s.release == 44 || s.release == 45):
-			s.defaultsFile = file
+			s.defaultsFile = s.use(name)
 		default:
 			s.report.Add(migrate.NotTaken, file, 0, fleet.Ref{}, "", "this release of Warewulf does not read the file")
 		}

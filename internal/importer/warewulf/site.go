@@ -43,6 +43,7 @@ type Site struct {
 	wwinitCopies   []string            // overlays of the site that began as a copy of wwinit, by their names in Warewulf
 	switchedOff    map[string][]string // by overlay of Warewulf: those of Samara whose files the site has deleted there
 	leftOut        []Overlay           // the files in packaged overlays that the site may have changed
+	used           []string            // see use
 	links          map[string]string   // of the server that templates read, with their targets
 }
 
@@ -71,6 +72,7 @@ func Read(dir, release string) (*Site, error) {
 
 		switchedOff: map[string][]string{},
 	}
+	s.used = []string{s.nodesFile, s.serverFile}
 	nodes := decoder{file: s.nodesFile, Report: &s.report}
 	if err := nodes.readFile(&s.conf); err != nil {
 		return nil, err
@@ -99,6 +101,7 @@ func Read(dir, release string) (*Site, error) {
 	s.noteStockOverlays()
 	s.noteConflicts()
 	s.noteFiles()
+	s.useGenerated()
 	return s, nil
 }
 
@@ -124,7 +127,7 @@ func (s *Site) findImages() {
 	for oldName, name := range s.newNames["image"] {
 		image := migrate.Image{Name: name}
 		if rootfs := path.Join(chroots, oldName, "rootfs"); chroots != "" && s.root.has(rootfs) {
-			image.Path = s.root.path(rootfs)
+			image.Path, image.Excludes = s.use(rootfs), s.excludesOf(rootfs)
 			s.noteEngines(image)
 		}
 		s.Images = append(s.Images, image)

@@ -82,6 +82,11 @@ func (s *Site) newEditor(now fleet.State, edited migrate.Edited) *editor {
 	for _, n := range nodes {
 		e.addNode(n)
 	}
+	for name, g := range s.groups {
+		if e.profiles[name] == nil {
+			e.noteRestAsOne(g, "group "+name, "it becomes no profile, and no node has its")
+		}
+	}
 	e.noteList(e.bootRest, "", "how xCAT boots nodes, and what it records of them")
 	e.noteList(s.unusedRows, "", "rows for names that are no node and no group in the table nodelist")
 	e.noteSite()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -11,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 )
 
@@ -347,7 +347,7 @@ func (n *nodeInterfaces) convertMACs(boot fleet.MAC) {
 	list := n.get("mac")
 	for item := range strings.FieldsSeq(strings.ReplaceAll(list.text, "|", " ")) {
 		text, name, _ := strings.Cut(item, "!")
-		if netif.IsInfiniBandAddress(text) && name == "" && !strings.Contains(list.text, "|") {
+		if a, _ := net.ParseMAC(list.text); len(a) > len(fleet.MAC{}) { // the node's only address is too long for Ethernet
 			n.set(bootInterface, "type", value{"infiniband", list.at})
 			n.set(bootInterface, "tags.hwaddr", value{text, list.at})
 			continue

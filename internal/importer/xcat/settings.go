@@ -136,8 +136,8 @@ const addHostsFile = "add /etc/hosts of the management node to the import"
 func (e *editor) defaults(name string) map[string]value {
 	v := &view{editor: e, fields: map[string]value{}}
 	if row := e.site.passwords[name]; row != nil {
-		v.set("bmc.user", row.attrs["username"])
-		v.set("bmc.password", row.attrs["password"])
+		v.set("bmc.user", e.take(row, "username"))
+		v.set("bmc.password", e.take(row, "password"))
 	} else if name == "site" {
 		v.set("tags.localtime", e.take(e.site.settings, "timezone"))
 		servers := e.take(e.site.settings, "ntpservers")
@@ -168,6 +168,9 @@ func (e *editor) noteSite() {
 		}
 	}
 	e.noteRestAsOne(e.site.settings, "site", "settings of the management node")
+	for key, row := range e.site.passwords {
+		e.noteRestAsOne(row, "passwd "+key, "Samara has no such settings")
+	}
 	unused := nameList{}
 	for name, o := range e.site.images {
 		if _, ok := e.images[name]; ok {
@@ -227,7 +230,7 @@ func (e *editor) addImage(name, dir string, at migrate.Position) {
 	image := migrate.Image{Name: names.choose(name, name)}
 	root := filepath.Join(dir, "rootimg")
 	if info, err := os.Stat(root); err == nil && info.IsDir() && filepath.IsAbs(dir) {
-		image.Path = root
+		image.Path, image.Excludes = root, e.excludesOf(cmp.Or(e.site.images[name], &object{}), root)
 	}
 	if e.images[name] = image; image.Name != name {
 		e.Note(migrate.Changed, at, fleet.Ref{}, "", fmt.Sprintf("image %q is renamed to %s", name, image.Name))

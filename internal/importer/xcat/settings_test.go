@@ -4,6 +4,9 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
 )
 
 func TestNodesKeepHowTheyBoot(t *testing.T) {
@@ -31,6 +34,7 @@ func TestNodesKeepHowTheyBoot(t *testing.T) {
 		},
 		"an InfiniBand NIC":     {"installnic=ib0\n", "", "", "", "is InfiniBand"},
 		"an InfiniBand address": {"mac=00:02:c9:03:00:00:00:01\n", "", "", "", "is InfiniBand"},
+		"a mistyped MAC":        {"mac=ab:cd:ef:12:34:56\n", "", "interfaces.default.type", "", "node n1: mac: "},
 		"POWER":                 {"arch=ppc64le\n", "", "", "", impossible},
 		"iSCSI":                 {"currstate=iscsiboot\n", "", "", "", impossible},
 		"statelite":             {"provmethod=statelite\nos=a\narch=x86_64\nprofile=b\n", "", "", "", impossible},
@@ -45,5 +49,14 @@ func TestNodesKeepHowTheyBoot(t *testing.T) {
 				t.Errorf("the report lacks %q:\n%s", c.report, report)
 			}
 		})
+	}
+}
+
+func TestAnInstalledNodeThatWasGivenAnImageKeepsBootingIt(t *testing.T) {
+	state, _ := importTexts(t, newCluster(t), nil, "n1:\nip=10.0.0.1\n")
+	edited := migrate.Edited{{Kind: fleet.ObjectNode, Name: "n1"}: {"image": true}}
+	state, report := importTexts(t, state, edited, "n1:\nip=10.0.0.1\nprovmethod=install\n")
+	if n, _ := state.Resolve("n1"); n.BootsLocally() || !strings.Contains(report, "local_boot: xCAT has true") {
+		t.Errorf("boots its own disk: %t; report:\n%s", n.BootsLocally(), report)
 	}
 }

@@ -1,0 +1,75 @@
+package importplan
+
+import (
+	"archive/tar"
+	"context"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+
+	"github.com/samara-hpc/samara/internal/image"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+)
+
+// CheckImages notes what the images that are to be imported leave out, and what their import would warn of.
+func (p *Plan) CheckImages(ctx context.Context) error {
+	for _, i := range p.Images {
+		note := func(outcome migrate.Outcome, file, text string) {
+			p.Findings = append(p.Findings,
+				migrate.Finding{Outcome: outcome, File: file, Field: "image " + i.Name, Text: text})
+		}
+		tree, left, err := ReadImage(ctx, i)
+		var warnings []string
+		if err == nil {
+			warnings, err = image.Preview(ctx, tree, i.Path)
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			warnings = []string{"it cannot be imported: " + err.Error()}
+		}
+		for _, text := range warnings {
+			note(migrate.InImages, "", text)
+		}
+		if left > 0 {
+			note(migrate.Changed, i.Excludes.File, fmt.Sprintf("it lacks the %s that this list excludes; "+
+				"kernels, their modules and boot loaders stay", phrase.Count(left, "file")))
+		}
+	}
+	return nil
+}
+
+// bootFiles matches what nodes need of an image besides its kernels: their configurations and modules, the loaders for
+// Secure Boot, and mount points. Warewulf and xCAT take these from the directory, whatever their lists exclude.
+var bootFiles = regexp.MustCompile(`^(boot/config-|(usr/)?lib/modules/|(dev|proc|run|sys|tmp)$|` +
+	`(boot|usr/(lib|lib64|share))/.*\.efi(\.signed.*)?$)`)
+
+// ReadImage returns the files of an image without those that the site excludes, and how many these are.
+func ReadImage(ctx context.Context, i migrate.Image) (tree *rootfs.Tree, left int, err error) {
+	if tree, err = rootfs.ReadDirectory(ctx, i.Path); err != nil || i.Excludes == nil {
+		return tree, 0, err
+	}
+	kernels := tree.KernelFiles()
+	var prune func(dir string) (isEmpty bool)
+	prune = func(dir string) bool {
+		isEmpty := true
+		for base, f := range tree.Lookup(dir).Entries() {
+			name := path.Join(dir, base)
+			isKernel := func(k rootfs.KernelFile) bool { return k.Name == name }
+			if prune(name) && i.Excludes.Match(name, f.Type == tar.TypeDir) && !bootFiles.MatchString(name) &&
+				!slices.ContainsFunc(kernels, isKernel) {
+				tree.Remove(name)
+				left++
+			} else {
+				isEmpty = false
+			}
+		}
+		return isEmpty
+	}
+	prune("")
+	return tree, left, nil
+}
