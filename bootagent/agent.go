@@ -103,7 +103,7 @@ func newAgent(log *slog.Logger, dir, newRoot string) *agent {
 		log:      log,
 		timeline: t,
 		runner:   step.Runner{Log: log, OnDone: t.stepDone, OnFailure: func(reason string) { t.setFailure(reason) }},
-		machine:  machine{root: "/", systemctl: systemctl},
+		machine:  machine{root: "/", systemctl: systemctl, runCommand: host.RunCommand},
 		dir:      dir,
 		newRoot:  newRoot,
 		enrolled: make(chan struct{}),

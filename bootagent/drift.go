@@ -149,7 +149,7 @@ func (n *nodeFiles) inspect(ctx context.Context, i fleet.Inspection) drift.Resul
 		}
 		n.changed = append(n.changed, n.failedCommands...)
 		r.Differences, err = n.repair(ctx)
-		n.faults.compareAgain(ctx, confirmed)
+		n.faults.retryMounts(ctx)
 	default:
 		r.Differences, err = n.root.Diff()
 		n.checkDrift()

@@ -25,6 +25,7 @@ const (
 	mountTimeout  = 30 * time.Second // that a mount has to appear after the boot, or after new files
 	confirmTime   = 5 * time.Second  // for which a new fault must last at any other time: a service may be restarting
 	settleRetry   = time.Second      // between two looks at a fault that may still go away
+	refreshWait   = 10 * time.Second // for the mounts that a refresh has tried again
 )
 
 // A faultWatch compares the machine with what the node should have.
@@ -39,6 +40,7 @@ type faultWatch struct {
 	mu         sync.Mutex                // held during a comparison
 	interfaces []fleet.DeclaredInterface // that the node has booted with
 	last       time.Time                 // of the last comparison
+	retries    mountRetries
 
 	units        []string  // are the failed units
 	unitsListed  time.Time // is when they were listed
@@ -128,6 +130,23 @@ func (w *faultWatch) compareAgain(ctx context.Context, patience func(faults.Find
 	w.compareMachine(ctx, patience)
 }
 
+// retryMounts tries the missing network mounts at once, and compares the machine until they are there, or for
+// refreshWait.
+func (w *faultWatch) retryMounts(ctx context.Context) {
+	w.mu.Lock()
+	w.retries.reset()
+	w.mu.Unlock()
+	for began := time.Now(); ; {
+		w.compareAgain(ctx, confirmed)
+		w.mu.Lock()
+		waits := w.retries.isRetrying() && time.Since(began) < refreshWait
+		w.mu.Unlock()
+		if !waits || retry.Sleep(ctx, settleRetry) != nil {
+			return
+		}
+	}
+}
+
 // forgetInterfaces ends the comparison of interfaces that the node's settings have dropped.
 func (w *faultWatch) forgetInterfaces(ctx context.Context, names []string) {
 	if len(names) == 0 {
@@ -150,13 +169,14 @@ const (
 	failedUnitsInterval = time.Minute
 )
 
-// compare returns the faults that the machine has now. A part that cannot be read is one.
+// compare returns the faults that the machine has now. A part that cannot be read is one. It also retries the
+// network mounts that are due.
 func (w *faultWatch) compare(ctx context.Context) (found []faults.Finding) {
 	if err := w.listFailedUnits(ctx); err != nil {
 		found = append(found, faults.Unread(fleet.FaultUnit, err))
 	}
 	want := faults.Declared{Mounts: w.machine.declaredMounts(), Interfaces: w.interfaces}
-	has := faults.Machine{FailedUnits: w.units}
+	has := faults.Machine{FailedUnits: slices.Concat(w.units, w.retries.failedUnits(want.Mounts))}
 	if len(want.Mounts) > 0 {
 		mountinfo, err := os.ReadFile(path.Join(w.machine.root, "proc/self/mountinfo"))
 		if err != nil {
@@ -172,7 +192,11 @@ func (w *faultWatch) compare(ctx context.Context) (found []faults.Finding) {
 			found, want.Interfaces = append(found, faults.Unread(fleet.FaultInterface, err)), nil
 		}
 	}
-	return append(found, faults.Compare(want, has)...)
+	found = append(found, faults.Compare(want, has)...)
+	if w.machine.owned && !slices.ContainsFunc(found, func(f faults.Finding) bool { return f.Kind == faults.KindUnread }) {
+		w.retries.update(ctx, want.Mounts, has, found)
+	}
+	return found
 }
 
 // listFailedUnits brings w.units up to date. After an error they stay as they were.

@@ -300,6 +300,12 @@ func (a *agent) connectHealth() {
 		reboots:         &a.reboots,
 		watchDisks:      a.disks.watch,
 		recountHardware: a.hardware.recount,
+		retries: mountRetries{
+			log:        a.log,
+			machine:    &a.machine,
+			goroutines: &a.goroutines,
+			isStopping: a.reboots.isStopping,
+		},
 	}
 	a.drain = drain{
 		log:        a.log,

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -24,6 +25,8 @@ type machine struct {
 	root      string // "/", or a test's
 	systemctl func(ctx context.Context, args ...string) (string, error)
 	owned     bool // is false for a peer, which must not mount, set the clock or reboot
+
+	runCommand func(ctx context.Context, command string, timeout time.Duration) error // see host.RunCommand
 }
 
 // declaredMounts returns the mounts of the node's own files, whether they are from an overlay or from the image.

@@ -60,7 +60,8 @@ system overlays change when a node boots.
 
 Files of any overlay that were changed or deleted on a node are written again,
 those of system overlays as the node booted with them. The on_change commands of
-their overlays run afterwards.
+their overlays run afterwards. Network mounts that a node lacks are tried again,
+also those that somebody has unmounted.
 
 The controller waits for nodes until none has made progress for 45 seconds.
 --timeout does not shorten that.`,

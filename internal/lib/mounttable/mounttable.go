@@ -4,6 +4,7 @@ package mounttable
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 )
 
@@ -11,6 +12,8 @@ import (
 type Mount struct {
 	Path string // the mount point, or the device or file of a swap area
 	Swap bool
+
+	Network bool // it needs a file server, or a device on the network
 }
 
 // unescape undoes the octal escapes that fstab(5) and the files of /proc have for white space and backslashes.
@@ -24,9 +27,9 @@ func ParseFstab(fstab string) (all []Mount) {
 			continue
 		}
 		if f[2] == "swap" {
-			all = append(all, Mount{devicePath(unescape(f[0])), true})
+			all = append(all, Mount{Path: devicePath(unescape(f[0])), Swap: true})
 		} else if path.IsAbs(f[1]) {
-			all = append(all, Mount{Path: path.Clean(unescape(f[1]))})
+			all = append(all, Mount{Path: path.Clean(unescape(f[1])), Network: needsNetwork(f[2], f[3])})
 		}
 	}
 	return all
@@ -58,6 +61,15 @@ func isMadeAtBoot(options string) bool {
 	return auto
 }
 
+// needsNetwork reports whether a mount with a type and options is one of the network. The types are those of
+// fstype_is_network in systemd, and some parallel filesystems that it lacks.
+func needsNetwork(kind, options string) bool {
+	return slices.Contains(strings.Split(options, ","), "_netdev") || slices.Contains([]string{
+		"afs", "ceph", "cifs", "davfs", "gfs2", "glusterfs", "lustre", "nfs", "nfs4", "ocfs2", "orangefs", "pvfs2", "smb3",
+		"sshfs", "beegfs", "gpfs", "panfs", "wekafs",
+	}, strings.TrimPrefix(kind, "fuse."))
+}
+
 // devicePath returns udev's link for a source such as LABEL=swap. Any other source stays as it is.
 func devicePath(source string) string {
 	switch tag, value, _ := strings.Cut(source, "="); tag {
@@ -77,6 +89,8 @@ func ParseUnit(unit string) (Mount, bool) {
 			return Mount{}, false
 		case key == "[Swap]":
 			m.Swap = true
+		case key == "Type" && needsNetwork(value, ""), key == "Options" && !m.Swap && needsNetwork("", value):
+			m.Network = true
 		case key == "Where", key == "What" && m.Swap:
 			m.Path = path.Clean(devicePath(strings.ReplaceAll(value, "%%", "%")))
 		}

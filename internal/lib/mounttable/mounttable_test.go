@@ -36,8 +36,13 @@ func TestMountTableUndoesEscapes(t *testing.T) {
 }
 
 func TestFstabHasTheMountsOfTheBoot(t *testing.T) {
-	got := ParseFstab("# a /b c\nLABEL=s none swap sw\nh:/a /a/ nfs\nh:/b /b nfs noauto\n")
-	if want := []Mount{{"/dev/disk/by-label/s", true}, {"/a", false}}; !slices.Equal(got, want) {
+	got := ParseFstab("# a /b c\nLABEL=s none swap sw\nh:/a /a/ nfs\nh:/b /b nfs noauto\n" +
+		"/dev/sdb /c xfs defaults\n/dev/sdc /d xfs ro,_netdev\nh:/e /e fuse.glusterfs\n")
+	want := []Mount{
+		{Path: "/dev/disk/by-label/s", Swap: true}, {Path: "/a", Network: true}, {Path: "/c"},
+		{Path: "/d", Network: true}, {Path: "/e", Network: true},
+	}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

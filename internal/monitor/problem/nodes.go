@@ -28,7 +28,8 @@ const (
 	fixFlapping = "samara node logs {node} --boot -1 shows how the last boot ended, and samara node sensors {nodes} " +
 		"the events of its BMC; the problem ends within an hour of the last reboot, or with: samara power off {nodes}"
 	silentLasts = "; the problem also ends after a day, or with: samara power off {nodes}"
-	fixDegraded = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
+	fixDegraded = "repair it on the node, which notices that by itself; to retry network mounts now: " +
+		"samara node refresh {nodes}; or boot it again: samara reboot {nodes}"
 	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
 	fixBMC      = "fix the reported error; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
 		"to leave the BMC as it is: samara node set {nodes} --bmc-write=false"

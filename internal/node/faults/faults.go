@@ -109,6 +109,26 @@ func ParseFailedUnits(list string) (units []string) {
 	return units
 }
 
+// UnitProperties is the argument of "systemctl show" for ParseUnstartedUnits.
+const UnitProperties = "--property=Id,ActiveState,InactiveExitTimestampMonotonic"
+
+// ParseUnstartedUnits returns the units in the output of "systemctl show" that have failed, or have not run in this
+// boot. systemd does not count a unit as failed if it was a dependency that failed.
+func ParseUnstartedUnits(shown string) (units []string) {
+	for record := range strings.SplitSeq(shown, "\n\n") {
+		values := map[string]string{}
+		for _, line := range strings.Fields(record) {
+			key, value, _ := strings.Cut(line, "=")
+			values[key] = value
+		}
+		state := values["ActiveState"]
+		if state == "failed" || state == "inactive" && values["InactiveExitTimestampMonotonic"] == "0" {
+			units = append(units, values["Id"])
+		}
+	}
+	return units
+}
+
 // compareMounts returns the mounts that are missing, and the names of the units of all of them.
 func compareMounts(want []mounttable.Mount, has Machine) (found []Finding, units []string) {
 	want = slices.SortedFunc(slices.Values(want), func(a, b mounttable.Mount) int {
