@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 )
 
@@ -28,6 +29,9 @@ var errNodeRefused = errors.New("refused by Slurm; see scontrol show node and th
 //
 // If Drain or Return cannot change some nodes, they still change the others, and the error names what was left.
 type Slurm struct {
+	// State has the nodes to find in Slurm: see matchNodes. If it is nil, nodes have the names that Slurm gives them.
+	State func() fleet.State
+
 	admin atomic.Bool // Slurm has accepted this user as an administrator, and no command has failed since
 }
 
@@ -51,7 +55,7 @@ func (s *Slurm) Nodes(ctx context.Context) (map[string]Node, error) {
 	}
 	nodes := make(map[string]Node, len(shown))
 	for name, n := range shown {
-		nodes[name] = n.node(busy[name])
+		nodes[name] = n.node(busy[n.name])
 	}
 	return nodes, nil
 }
@@ -80,13 +84,18 @@ func (s *Slurm) checkAdmin(ctx context.Context) error {
 	return nil
 }
 
-// show does not ask sinfo, whose one word for a state hides flags, and which leaves out nodes without a partition.
+// show returns the nodes by their names in Samara. It does not ask sinfo, whose one word for a state hides flags, and
+// which leaves out nodes without a partition.
 func (s *Slurm) show(ctx context.Context) (map[string]slurmNode, error) {
 	out, err := s.run(ctx, "scontrol", "--local", "--all", "--future", "show", "nodes")
 	if err != nil {
 		return nil, err
 	}
-	return parseNodes(out)
+	shown, err := parseNodes(out)
+	if err != nil || s.State == nil {
+		return shown, err
+	}
+	return matchNodes(shown, s.State()), nil
 }
 
 // update gives each node the update that plan wants for it.
@@ -99,7 +108,7 @@ func (s *Slurm) update(ctx context.Context, names []string, plan func(slurmNode)
 		return err
 	}
 	updates, left := groupByUpdate(shown, names, plan)
-	refused, err := s.send(ctx, updates)
+	refused, err := s.send(ctx, updates, shown)
 	if err != nil {
 		return err
 	}
@@ -143,9 +152,15 @@ func groupByUpdate(
 
 // send carries out updates, and reports whether Slurm has refused a node. After an invalid state, slurmctld goes on
 // with the rest of a list.
-func (s *Slurm) send(ctx context.Context, updates map[slurmUpdate][]string) (refused bool, err error) {
+func (s *Slurm) send(
+	ctx context.Context, updates map[slurmUpdate][]string, shown map[string]slurmNode,
+) (refused bool, err error) {
 	for u, nodes := range updates {
-		for _, list := range slurmHostlists(nodes) {
+		names := make([]string, len(nodes))
+		for i, node := range nodes {
+			names[i] = shown[node].name
+		}
+		for _, list := range slurmHostlists(names) {
 			// scontrol removes one quotation mark from each end of a reason.
 			_, err := s.run(ctx, "scontrol", "update", "nodename="+list, "state="+u.state, `reason="`+u.reason+`"`)
 			if errors.Is(err, errNodeRefused) {

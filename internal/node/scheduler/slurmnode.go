@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/samara-hpc/samara/fleet/hostlist"
 )
 
 const (
@@ -38,6 +36,8 @@ var (
 
 // A slurmNode is a node as scontrol shows it.
 type slurmNode struct {
+	name, host, address string // NodeName, NodeHostName and NodeAddr
+
 	state   []string // the base state and its flags, such as DOWN and DRAIN
 	next    string   // the state after a requested reboot, if the request names one or is ASAP
 	reason  string   // without user and time
@@ -47,7 +47,7 @@ type slurmNode struct {
 // A slurmUpdate holds the arguments of scontrol update. The zero value leaves a node alone.
 type slurmUpdate struct{ state, reason string }
 
-// parseNodes parses the output of scontrol show nodes. It leaves out names that no node of Samara can have.
+// parseNodes parses the output of scontrol show nodes. Its result is by NodeName.
 func parseNodes(out string) (map[string]slurmNode, error) {
 	nodes := map[string]slurmNode{}
 	records := strings.Split("\n"+out, "\nNodeName=")[1:]
@@ -55,25 +55,26 @@ func parseNodes(out string) (map[string]slurmNode, error) {
 		return nil, fmt.Errorf("scontrol show nodes printed no nodes but %.80q; check that it is Slurm's", out)
 	}
 	for _, record := range records {
-		name, n := firstWord(record), parseNode(record)
+		n := parseNode(record)
 		if len(n.state) == 0 {
-			return nil, fmt.Errorf("scontrol show nodes printed no state for %.80q; check that it is Slurm's", name)
+			return nil, fmt.Errorf("scontrol show nodes printed no state for %.80q; check that it is Slurm's", n.name)
 		}
-		if isNodeName(name) {
-			nodes[name] = n
-		}
+		nodes[n.name] = n
 	}
 	return nodes, nil
 }
 
 func parseNode(record string) slurmNode {
-	var n slurmNode
+	n := slurmNode{name: firstWord(record)}
 	for line := range strings.SplitSeq(record, "\n") {
 		if more, ok := strings.CutPrefix(line, "          "); ok && n.reason != "" {
 			n.reason += "\n" + more
 			continue
 		}
 		switch key, value, _ := strings.Cut(strings.TrimLeft(line, " "), "="); key {
+		case "NodeAddr":
+			_, host, _ := strings.Cut(value, "NodeHostName=")
+			n.address, n.host = firstWord(value), firstWord(host)
 		case "State":
 			n.state = parseState(firstWord(value))
 		case "NextState":
@@ -104,10 +105,7 @@ func parseJobNodes(out string) (map[string]bool, error) {
 	items := hostlistItem.FindAllString(out, -1)
 	slices.Sort(items)
 	for _, item := range slices.Compact(items) {
-		if !isNodeName(hostlistSet.ReplaceAllString(item, "0")) {
-			continue
-		}
-		names, err := hostlist.Expand(item)
+		names, err := expandNames(item)
 		if err != nil {
 			return nil, fmt.Errorf("squeue printed the nodes %.80q; check that it is Slurm's: %w", item, err)
 		}
@@ -116,12 +114,6 @@ func parseJobNodes(out string) (map[string]bool, error) {
 		}
 	}
 	return busy, nil
-}
-
-// isNodeName reports whether a node of Samara can have a name. Slurm allows more, such as capitals.
-func isNodeName(name string) bool {
-	_, err := hostlist.Count(name)
-	return err == nil && !strings.ContainsAny(name, ",[")
 }
 
 func firstWord(s string) string {

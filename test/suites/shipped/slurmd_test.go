@@ -143,6 +143,38 @@ func TestRolloutKeepsWhatAnAdministratorHasSet(t *testing.T) {
 	}
 }
 
+func TestDrainFindsItsNodeUnderAnotherName(t *testing.T) {
+	t.Parallel()
+	const start = `ip address add 10.1.0.11/16 dev lo
+		` + startMunged + `hostname n1
+		echo 'hosts: files' >/etc/nsswitch.conf
+		echo '10.1.0.11 n1.example.org n1' >/etc/hosts
+		install -d -o slurm /var/spool/slurmctld
+		slurmctld -D >/tmp/log 2>&1 &
+		until grep -qs 'Running as primary' /tmp/log; do kill -0 $! || { cat /tmp/log; exit 1; }; sleep 0.1; done
+		/usr/local/sbin/samara-slurm drain 2>&1 || true
+		sinfo -h -N -t drain -o %N`
+	for name, c := range map[string]struct{ nodes, want string }{
+		"a host name": {"NodeName=n1.hpc.example.org NodeHostName=n1", "n1.hpc.example.org"},
+		"a domain":    {"NodeName=c1 NodeHostName=n1.example.org", "c1"},
+		"an address":  {"NodeName=c1 NodeAddr=10.1.0.11\nNodeName=c2 NodeAddr=10.1.0.1", "c1"},
+		"its name on another machine": {
+			"NodeName=n1 NodeHostName=n2 NodeAddr=10.1.0.12\nNodeName=n0 NodeHostName=n1", "n0",
+		},
+		"two nodes on its machine": {
+			"NodeName=a NodeHostName=n1 Port=7001\nNodeName=b NodeHostName=n1 Port=7002",
+			"Slurm has several nodes on n1: a b; keep one of them in slurm.conf",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			slurmdMachine(t, "auto", fleet.Hardware{}).prints(`sed -i '/^NodeName\|^PartitionName/d' /etc/slurm/slurm.conf
+				printf '%s\n' '`+c.nodes+`' 'PartitionName=all Nodes=ALL' >>/etc/slurm/slurm.conf
+				`+start, c.want)
+		})
+	}
+}
+
 func TestSlurmdNeedsItsUser(t *testing.T) {
 	t.Parallel()
 	m := slurmdMachine(t, "auto", fleet.Hardware{CPUs: 16, MemoryGiB: 1})
