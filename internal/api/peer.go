@@ -69,7 +69,9 @@ type Heartbeat struct {
 	Epoch    string        `json:"epoch,omitempty"`
 	EpochAge time.Duration `json:"epoch_age_ns,omitempty"`
 
-	Waits []scheduler.Wait `json:"waits,omitempty"` // only the leader has any: see scheduler.View
+	// Only the leader has these: see scheduler.View.
+	Waits      []scheduler.Wait   `json:"waits,omitempty"`
+	Schedulers scheduler.Statuses `json:"schedulers,omitempty"`
 }
 
 // HearsParam has the ids of the asking controller and of those whose observations it receives. Controllers up to format

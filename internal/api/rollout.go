@@ -124,7 +124,7 @@ func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q rollout.
 	view := cluster.View(plan)
 	losses := precheck.RolloutLosses(ctx, h.View.Disks(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings, leftOut, cluster.PendingBIOS(plan),
-		cluster.Forecast(plan))
+		cluster.Undrainable(plan), cluster.Forecast(plan))
 	view.Downloads = cluster.Downloads(plan)
 	if q.Method == "" || q.Method == fleet.MethodSoftReboot {
 		view.Obstacles = cluster.Obstacles(plan.Image, slices.Concat(plan.Waves...))

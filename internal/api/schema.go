@@ -178,6 +178,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[inventory.Difference](): "InventoryDifference",
 	reflect.TypeFor[inventory.Outlier]():    "InventoryOutlier",
 	reflect.TypeFor[power.Result]():         "PowerResult",
+	reflect.TypeFor[scheduler.Status]():     "SchedulerStatus",
 	reflect.TypeFor[scheduler.Wait]():       "SchedulerWait",
 	reflect.TypeFor[tpm.Challenge]():        "TpmChallenge",
 }

@@ -134,12 +134,14 @@ func (h *health) heartbeat() api.Heartbeat {
 		ca = identity.IssuerID(own.Leaf)
 	}
 	epoch, age := h.peers.epoch.Read()
+	scheduled := h.rollouts.Scheduled()
 	return api.Heartbeat{
 		ID: h.self.ID, Cluster: cluster.ID, Version: h.Version, Format: fleet.Format, Raft: raft,
 		Revision: state.Revision(), Disk: h.disk(),
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: time.Now().UTC(),
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
-		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age, Waits: h.rollouts.Waits(),
+		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age,
+		Waits: scheduled.Waits, Schedulers: scheduled.Statuses,
 	}
 }
 

@@ -22,9 +22,20 @@ func (s *services) openKubernetes(fleet.Cluster) error {
 
 // schedulerWaits returns what the leader has learned from schedulers about the nodes that operations wait for.
 func (s *services) schedulerWaits() []scheduler.Wait {
-	waits := s.rollouts.Waits()
+	waits := s.rollouts.Scheduled().Waits
 	for _, c := range s.peers.alive() {
 		waits = slices.Concat(c.Heartbeat.Waits, waits)
 	}
 	return waits
+}
+
+// schedulerStatuses returns what keeps the leader from draining nodes.
+func (s *services) schedulerStatuses() scheduler.Statuses {
+	statuses := s.rollouts.Scheduled().Statuses
+	for _, c := range s.peers.alive() {
+		if statuses == nil {
+			statuses = c.Heartbeat.Schedulers
+		}
+	}
+	return statuses
 }

@@ -371,6 +371,7 @@ func (s *services) openMonitor(fleet.Cluster) error {
 		Addresses:      s.health.controllerAddresses,
 		BannedPeers:    s.swarms.BannedPeers,
 		SchedulerWaits: s.schedulerWaits,
+		Schedulers:     s.schedulerStatuses,
 		Epoch:          s.peers.epoch.Name,
 	})
 	s.run("problems", func(ctx context.Context) error { return s.view.Run(ctx, s.events) })
@@ -410,7 +411,7 @@ func (s *services) openMachines(fleet.Cluster) error {
 	rollouts.Hardware = hardware
 	rollouts.Evidence = machines.Evidence(power, s.consoles, s.logs)
 	rollouts.Schedulers = map[fleet.Scheduler]scheduler.Scheduler{
-		fleet.SchedulerSlurm:      &scheduler.Slurm{},
+		fleet.SchedulerSlurm:      &scheduler.Slurm{State: s.state},
 		fleet.SchedulerKubernetes: s.kube,
 	}
 	s.rollouts = rollouts

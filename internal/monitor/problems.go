@@ -51,7 +51,7 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 	if v.from.Controllers != nil {
 		f.Self, f.Controllers = v.from.Controllers()
 	}
-	f.Unknown = v.UnknownMachines()
+	f.Unknown, f.Schedulers = v.UnknownMachines(), read(v.from.Schedulers)
 	f.Self.Loaders = v.missingLoaders(state, nodes.SecureBoot)
 	f.Self.Revoked, f.Self.Modules = v.secureBootObstacles(state, nodes.SecureBoot)
 	if v.from.Notifier != nil {

@@ -70,6 +70,8 @@ type Sources struct {
 	BannedPeers func() []problem.BannedPeer
 	// SchedulerWaits returns scheduler.View.Waits of the leader.
 	SchedulerWaits func() []scheduler.Wait
+	// Schedulers returns scheduler.View.Statuses of the leader.
+	Schedulers func() scheduler.Statuses
 	// Epoch returns the present epoch of the controllers: see fleet.Rollout.
 	Epoch func() string
 }
@@ -199,6 +201,7 @@ func (v *View) OperationsWith(state fleet.State, latest map[string]fleet.Boot) r
 		Precedence:     v.PrecedenceOf,
 		Epoch:          v.Epoch(),
 		SchedulerWaits: read(v.from.SchedulerWaits),
+		Schedulers:     read(v.from.Schedulers),
 	}
 }
 

@@ -25,6 +25,7 @@ type Controller struct {
 	Socket string   // where it listens for its own machine's root; at most 107 bytes
 	Log    string   // the file that it logs to
 	Flags  []string // of samara serve, beyond those that a lab needs
+	Bin    string   // a directory that comes first in its PATH, unless it is ""
 	proc   *Process
 }
 
@@ -66,6 +67,9 @@ func (c *Controller) Join(ctx context.Context, first *Controller) error {
 // Start starts the controller in the background and does not wait for anything.
 func (c *Controller) Start() error {
 	cmd := c.Host.Command(c.Binary, append([]string{"serve", "--dir", c.Dir, "--socket", c.Socket, "--interface", Port}, c.Flags...)...)
+	if c.Bin != "" {
+		cmd.Env = append(os.Environ(), "PATH="+c.Bin+":"+os.Getenv("PATH"))
+	}
 	p, err := StartProcess("samara serve on "+c.Host.ID, c.Log, cmd)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -146,8 +147,8 @@ func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 			"drain that name there, and reboot it", name, n.boot.EnrolledAs)
 	case !t.hasView(n):
 	case t.Scheduled.Unknown[n.Name]:
-		return fail("%s has no node of that name, so its jobs are not known; add it there, or set scheduler to none",
-			name)
+		return fail("%s has no node of that name, so its jobs are not known; %s", name,
+			scheduler.AdviceForUnknown(name))
 	case !answered || !seen.Drained:
 		t.obstacle = cmp.Or(t.Scheduled.Failures[name], t.obstacle)
 	case seen.Busy && !runs && t.hasLostJobs(n, seen):
@@ -203,6 +204,24 @@ func (t *turn) followReturn(n subject) outcome {
 		t.obstacle = cmp.Or(t.obstacle, failure)
 	}
 	return outcome{}
+}
+
+// Undrainable returns warnings about the nodes of a plan that their schedulers cannot drain.
+func (c Cluster) Undrainable(plan fleet.Rollout) (warnings []string) {
+	if plan.Method == fleet.MethodRefresh || !slices.Contains(plan.Program(), fleet.StageDrain) {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Schedulers)) {
+		status := c.Schedulers[name]
+		nodes := filter(slices.Concat(plan.Waves...), func(node string) bool { return c.State.SchedulerOfName(node) == name })
+		unknown := status.UnknownNodes()
+		warnings = append(warnings, warnOf(nodes, func(node string) bool { return unknown[node] },
+			fmt.Sprintf("not known to %s, so the drain will fail; %s", name, scheduler.AdviceForUnknown(name)))...)
+		if status.Failure != "" {
+			warnings = append(warnings, lineAbout(nodes, "the drain may have to wait: "+status.Failure)...)
+		}
+	}
+	return warnings
 }
 
 // SchedulerOrders returns what operations want of schedulers.

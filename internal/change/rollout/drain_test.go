@@ -261,3 +261,27 @@ func TestAReturnThatWaitsGivesWayToAnOrder(t *testing.T) {
 			power-off c2, see reboot => -
 	`)
 }
+
+func TestPlansWarnOfNodesThatCannotBeDrained(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
+	unknown, failing := scheduler.Status{Unknown: "c[2-3],s1"}, scheduler.Status{Failure: "no answer"}
+	start := fleet.Rollout{Purpose: fleet.PurposePowerOn, Stages: []fleet.Stage{fleet.StageStart, fleet.StageReturn}}
+	maintenance := fleet.Rollout{Purpose: fleet.PurposeMaintenanceStart, Stages: []fleet.Stage{fleet.StageDrain}}
+	for name, c := range map[string]struct {
+		plan   fleet.Rollout
+		status scheduler.Status
+		want   string // up to the advice
+	}{
+		"a rollout":           {fleet.Rollout{}, unknown, "c2: not known to slurm, so the drain will fail"},
+		"a maintenance":       {maintenance, unknown, "c2: not known to slurm, so the drain will fail"},
+		"a failing scheduler": {maintenance, failing, "c[1-2]: the drain may have to wait: no answer"},
+		"a sound scheduler":   {maintenance, scheduler.Status{}, ""},
+		"a refresh":           {fleet.Rollout{Method: fleet.MethodRefresh}, unknown, ""},
+		"a power-on":          {start, unknown, ""},
+	} {
+		c.plan.Waves, l.Schedulers = [][]string{{"s1", "c1"}, {"c2"}}, scheduler.Statuses{fleet.SchedulerSlurm: c.status}
+		if got, _, _ := strings.Cut(strings.Join(l.Undrainable(c.plan), "\n"), ";"); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

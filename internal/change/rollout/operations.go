@@ -135,7 +135,7 @@ func (c Cluster) PlanOperation(
 	if kind.plan != nil {
 		err = kind.plan(c, q, &plan, nodes)
 	}
-	return plan, slices.Concat(warnings, c.operationWarnings(plan, nodes), c.PendingBIOS(plan)), err
+	return plan, slices.Concat(warnings, c.operationWarnings(plan, nodes), c.PendingBIOS(plan), c.Undrainable(plan)), err
 }
 
 // nodesOf returns the nodes of a request, and warnings about those that it leaves out.

@@ -93,6 +93,8 @@ type Cluster struct {
 
 	// SchedulerWaits is scheduler.View.Waits of the leader. Only views need it.
 	SchedulerWaits []scheduler.Wait
+	// Schedulers is scheduler.View.Statuses of the leader. Only the warnings about a plan need it.
+	Schedulers scheduler.Statuses
 
 	// Only the leader has the remaining fields.
 	Scheduled scheduler.View

@@ -71,7 +71,7 @@ type Rollouts struct {
 	self     string
 	logger   *slog.Logger
 	now      func() time.Time
-	waits    atomic.Pointer[[]scheduler.Wait]
+	schedule atomic.Pointer[scheduler.View] // nil unless this controller leads
 	upkeep   memo.Last[fleet.Revision, upkeep]
 
 	term
@@ -126,7 +126,7 @@ func (r *Rollouts) Run(ctx context.Context) error { return WhileLeading(ctx, r.l
 // lead makes the steps that are due until this controller leads no more.
 func (r *Rollouts) lead(leading context.Context) {
 	var working sync.WaitGroup
-	defer r.waits.Store(nil)
+	defer r.schedule.Store(nil)
 	defer working.Wait()
 	r.BeginTerm()
 	every := func(interval time.Duration, do func(context.Context)) {
@@ -190,15 +190,15 @@ func (r *Rollouts) Reconcile(leading context.Context) {
 	if err := r.drains.Step(leading); err != nil && !maps.Equal(r.drains.View().Failures, before) && leading.Err() == nil {
 		r.logger.Warn("cannot drain or return nodes, retrying", "err", err)
 	}
-	r.waits.Store(new(r.drains.View().Waits))
+	r.schedule.Store(new(r.drains.View()))
 }
 
-// Waits returns scheduler.View.Waits while this controller leads. It may be called at any time.
-func (r *Rollouts) Waits() []scheduler.Wait {
-	if waits := r.waits.Load(); waits != nil {
-		return *waits
+// Scheduled returns what the schedulers have said, while this controller leads. It may be called at any time.
+func (r *Rollouts) Scheduled() scheduler.View {
+	if view := r.schedule.Load(); view != nil {
+		return *view
 	}
-	return nil
+	return scheduler.View{}
 }
 
 // Step does what is due for each operation. leading ends with the term, and start runs a function in the background.

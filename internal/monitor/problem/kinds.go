@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 // Facts are what the checks look at, as one controller knows them.
@@ -23,6 +24,7 @@ type Facts struct {
 	BannedPeers []BannedPeer
 	Unknown     []fleet.UnknownMachine
 	Webhooks    []FailingWebhook
+	Schedulers  scheduler.Statuses
 	Survey      Survey
 
 	Crashes map[string]time.Time // see observe.Journal.Crashes; only Monitor.Events reads it
@@ -42,12 +44,13 @@ type Kind struct {
 type scope int
 
 const (
-	everywhere scope = iota // every controller, at any time
-	onSelf                  // only the controller that has it
-	byAnswer                // every controller, while the one that has it answers
-	bySurvey                // every controller, once it has a current Survey
-	byProbe                 // every controller, once it has probed the server
-	byNode                  // every controller; it cannot end while the node is dead or out of sight
+	everywhere  scope = iota // every controller, at any time
+	onSelf                   // only the controller that has it
+	byAnswer                 // every controller, while the one that has it answers
+	bySurvey                 // every controller, once it has a current Survey
+	byProbe                  // every controller, once it has probed the server
+	byScheduler              // every controller, once the leader has asked the scheduler
+	byNode                   // every controller; it cannot end while the node is dead or out of sight
 )
 
 // The codes for which a Monitor or the ranking of offenders has rules of their own.
@@ -92,6 +95,9 @@ func Kinds() []Kind {
 			servers(serverprobe.NTP, "time server", fixTimeServer)},
 		{kubernetesFailing, Warning, "The API server of Kubernetes does not answer, refuses the token, or is not set.",
 			byProbe, apiServerFailing},
+		{"slurm-failing", Warning, "The leader cannot ask Slurm, or cannot change its nodes.", byScheduler, slurmFailing},
+		{codeSchedulerUnknown, Warning, "The scheduler of a node does not know it, so it cannot be drained.", byScheduler,
+			schedulerUnknown},
 		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years, or from the future.", everywhere, keysOld},
@@ -127,6 +133,8 @@ func Kinds() []Kind {
 		{"node-stuck", Warning, "A boot makes no progress.", byNode, repairable(nodestate.Stuck, fixStuck)},
 		{CodeNodeQuarantined, Warning, "A node fails a health check, and gets no jobs.", byNode,
 			repairable(nodestate.Quarantined, fixQuarantined)},
+		{"quarantine-failed", Warning, "A quarantined node could not be drained, and may still get jobs.", byScheduler,
+			quarantineFailed},
 		{"wipe-failed", Warning, "A node cannot erase a disk, or has booted without its wipe.", everywhere, wipeFailed},
 		{CodeNodePanicked, Warning, "The logged console of a node shows a kernel panic.", byNode,
 			repairable(nodestate.Panicked, fixPanicked)},

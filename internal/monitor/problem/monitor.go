@@ -93,6 +93,9 @@ func (s scope) hides(k key, facts Facts) bool {
 	if s == byProbe {
 		return !facts.isProbed(k)
 	}
+	if s == byScheduler {
+		return !facts.isAnswered(k)
+	}
 	if s != byAnswer {
 		// Without its key, a controller renders no files.
 		return s == bySurvey && (!facts.Survey.Current || facts.Self.Authority != nil)

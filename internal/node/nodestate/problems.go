@@ -168,6 +168,18 @@ func (f nodeObservation) healthPolicy() fleet.HealthPolicy {
 	return state.HealthPolicyOf(n)
 }
 
+// drainFailure returns why the drain command of a quarantined node does not keep jobs away, or "".
+func (f nodeObservation) drainFailure() string {
+	if strings.HasPrefix(f.boot.Failure, "drain: ") { // as all agents report it
+		return f.boot.Failure
+	}
+	if n, err := f.placeholders.state.Resolve(f.node.Name); err == nil && n.Drain != "" && f.healthPolicy().Drain == "" {
+		return "a quarantine runs the drain command only with the setting on_fault or check_interval: " +
+			"samara node set " + n.Name + " --on-fault quarantine"
+	}
+	return ""
+}
+
 // baselineConditions returns what is wrong with the firmware and the BIOS settings of a node, unless a rollout is about
 // to change them.
 func (f nodeObservation) baselineConditions(a *inventory.Assessment, now time.Time) (all []Condition) {
@@ -273,6 +285,9 @@ type Summary struct {
 	RebootPending PendingReboots
 
 	OffBaseline map[string]bool // the nodes that are quarantined because they differ from their baselines
+
+	// ToDrain are the nodes that were quarantined after they got ready, each with why its drain command fails, if it does.
+	ToDrain map[string]Reason
 }
 
 // Sum summarizes nodes.
@@ -288,7 +303,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		Unclear:    o.unclear,
 		SecureBoot: map[fleet.ImageRef][]string{},
 	}
-	s.OffBaseline = map[string]bool{}
+	s.OffBaseline, s.ToDrain = map[string]bool{}, map[string]Reason{}
 	baselines := o.inventory.Assess()
 	var restarted []restart
 	for n := range nodes {
@@ -328,6 +343,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		}
 		if d.state == StateQuarantined && f.boot.Health.Mismatch {
 			s.OffBaseline[n.Name] = true
+		}
+		if d.state == StateQuarantined && f.boot.Reached(fleet.PhaseReady) {
+			s.ToDrain[n.Name] = QuotedReason(f.node, f.drainFailure())
 		}
 		for _, c := range append(o.conditions(f, d, l), f.baselineConditions(baselines, o.now)...) {
 			s.Conditions[c.Cause] = append(s.Conditions[c.Cause], c)

@@ -273,3 +273,30 @@ func TestPresenceOfANode(t *testing.T) {
 		}
 	}
 }
+
+func TestWhyAQuarantineDoesNotDrainItsNode(t *testing.T) {
+	quarantined := func(s *scene) { s.boot.Health.Failure = "no GPU" }
+	command := func(s *scene) { s.node.Drain = "stop-jobs" }
+	policy := func(s *scene) { s.node.OnFault = fleet.FaultsQuarantine }
+	failing := func(text string) func(*scene) { return func(s *scene) { s.boot.Failure = text } }
+	for name, c := range map[string]struct {
+		change func(*scene)
+		listed bool
+		want   string // the end of the reason
+	}{
+		"a healthy node":        {allOf(command, failing("drain: exit status 1")), false, ""},
+		"one that is not ready": {allOf(booting, quarantined, command), false, ""},
+		"one without a command": {quarantined, true, ""},
+		"a command that works":  {allOf(quarantined, command, policy), true, ""},
+		"another failure":       {allOf(quarantined, command, policy, failing("join: no answer")), true, ""},
+		"a command that fails":  {allOf(quarantined, command, policy, failing("drain: exit status 1")), true, "status 1"},
+		"one that does not run": {allOf(quarantined, command), true, "--on-fault quarantine"},
+		"a node in maintenance": {allOf(quarantined, command, inMaintenance), false, ""},
+	} {
+		o, n := observeScene(t, c.change)
+		got, listed := o.Sum(o.state.Nodes()).ToDrain[n.Name]
+		if listed != c.listed || !strings.HasSuffix(got.Text, c.want) || (got.Text == "") != (c.want == "") {
+			t.Errorf("%s: got %q, %t, want %q, %t", name, got.Text, listed, c.want, c.listed)
+		}
+	}
+}

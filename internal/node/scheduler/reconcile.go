@@ -34,10 +34,11 @@ const (
 type View struct {
 	At      time.Time       // when the round began, by this controller's clock
 	Nodes   map[string]Node // it lacks the nodes whose scheduler did not answer
-	Unknown map[string]bool // the nodes whose scheduler has none of that name
+	Unknown map[string]bool // the nodes that their scheduler does not know
 	Waits   []Wait          // what a scheduler knows of the nodes that operations wait for
 
 	Failures map[fleet.Scheduler]string // why a scheduler did not answer, or did not do what it was asked
+	Statuses Statuses                   // for the problems of all controllers
 }
 
 // Orders are what operations want of schedulers, beside the drains that fleet.State.Withholds names.
@@ -73,9 +74,11 @@ type Reconciler struct {
 
 	nodes    memo.Last[fleet.Revision, map[fleet.Scheduler][]string]
 	view     atomic.Pointer[View]
-	step     fleet.Revision // State.LastStep in the last round
-	next     time.Time      // of the next round, if no operation changes
-	rest     time.Time      // until when a scheduler is left in peace in any case
+	step     fleet.Revision                      // State.LastStep in the last round
+	next     time.Time                           // of the next round, if no operation changes
+	rest     time.Time                           // until when a scheduler is left in peace in any case
+	asked    map[fleet.Scheduler][]string        // the nodes of the last round
+	answers  map[fleet.Scheduler]map[string]Node // the last answer of each scheduler
 	daemons  map[string]daemon
 	released map[string]time.Time // since when nodes have been drained without a reason
 }
@@ -96,11 +99,8 @@ func (r *Reconciler) Step(ctx context.Context) error {
 	// The time is read before the state, so the round respects every change that was made before View.At.
 	view := View{At: r.Now(), Nodes: map[string]Node{}, Unknown: map[string]bool{}}
 	state := r.State()
-	if view.At.Before(r.rest) || view.At.Before(r.next) && state.LastStep() == r.step {
+	if view.At.Before(r.rest) {
 		return nil
-	}
-	if r.daemons == nil {
-		r.daemons, r.released = map[string]daemon{}, map[string]time.Time{}
 	}
 	nodes := r.nodes.Get(state.Revision(), func() map[fleet.Scheduler][]string {
 		nodes := map[fleet.Scheduler][]string{}
@@ -111,6 +111,13 @@ func (r *Reconciler) Step(ctx context.Context) error {
 		}
 		return nodes
 	})
+	if view.At.Before(r.next) && state.LastStep() == r.step && maps.EqualFunc(nodes, r.asked, slices.Equal) {
+		return nil
+	}
+	if r.daemons == nil {
+		r.daemons, r.released = map[string]daemon{}, map[string]time.Time{}
+		r.answers = map[fleet.Scheduler]map[string]Node{}
+	}
 	interval, orders := idleInterval, r.Orders(state)
 	if orders.Urgent {
 		interval = busyInterval
@@ -118,14 +125,18 @@ func (r *Reconciler) Step(ctx context.Context) error {
 	var failed error
 	view.Failures = map[fleet.Scheduler]string{}
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
-		changed, err := r.reconcile(ctx, r.Schedulers[name], state, nodes[name], orders, &view)
+		changed, err := r.reconcile(ctx, name, state, nodes[name], orders, &view)
 		if changed && err == nil {
 			interval = time.Second // to see the result
 		}
 		if err != nil {
 			failed, view.Failures[name] = errors.Join(failed, err), err.Error()
 		}
+		if err != nil && r.View().Failures[name] == "" {
+			interval = min(interval, busyInterval) // to see whether it lasts
+		}
 	}
+	view.Statuses, r.asked = r.statuses(view, nodes), nodes
 	view.explainReturns(orders.Turns)
 	r.view.Store(&view)
 	now := r.Now()
@@ -135,12 +146,14 @@ func (r *Reconciler) Step(ctx context.Context) error {
 
 // reconcile adds the nodes of one scheduler to a view, and reports whether it has drained or returned any.
 func (r *Reconciler) reconcile(
-	ctx context.Context, s Scheduler, state fleet.State, nodes []string, orders Orders, view *View,
+	ctx context.Context, which fleet.Scheduler, state fleet.State, nodes []string, orders Orders, view *View,
 ) (changed bool, err error) {
+	s := r.Schedulers[which]
 	seen, err := s.Nodes(ctx)
 	if err != nil {
 		return false, err
 	}
+	r.answers[which] = seen
 	drains := map[string][]string{} // by reason
 	var returns []string
 	for _, name := range nodes {

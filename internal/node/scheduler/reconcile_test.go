@@ -312,3 +312,26 @@ func TestRefusedChangeIsAFailureAndIsNotRepeatedAtOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusSaysWhatKeepsNodesFromBeingDrained(t *testing.T) {
+	l := newReconcileLab(t, Node{Drained: true, Reason: "fan"})
+	l.state = statetest.Apply(t, l.state, fleet.SetRollout{Name: "fix", State: fleet.RolloutAborted})
+	after := func(when string, d time.Duration, want Statuses) {
+		t.Helper()
+		if l.expect(when, d, "fan"); !maps.Equal(l.View().Statuses, want) {
+			t.Errorf("%s: got %+v, want %+v", when, l.View().Statuses, want)
+		}
+	}
+	slurm := func(s Status) Statuses { return Statuses{fleet.SchedulerSlurm: s} }
+	l.err = io.EOF
+	after("a first round that fails", time.Second, nil)
+	after("a second one", busyInterval, slurm(Status{Failure: "EOF"}))
+	l.err = nil
+	after("an answer", idleInterval, slurm(Status{}))
+	n2 := fleet.Node{Name: "n2", Settings: fleet.Settings{Scheduler: fleet.SchedulerSlurm}}
+	l.state = statetest.Apply(t, l.state, fleet.Put(n2))
+	after("a new node", time.Second, slurm(Status{Unknown: "n2"}))
+	l.err = io.EOF
+	after("one failure", idleInterval, slurm(Status{Unknown: "n2"}))
+	after("two failures", busyInterval, slurm(Status{Unknown: "n2", Failure: "EOF", Drained: "n1"}))
+}

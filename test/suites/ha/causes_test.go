@@ -210,6 +210,27 @@ var causes = map[problem.Code]cause{
 			x.suggests(t, "samara kubernetes set")
 			x.samara(t, "node", "set", "worker", "--scheduler", "none")
 		}},
+	// A script stands in for Slurm. TestSlurmUnderOtherNames has the real one.
+	"slurm-failing": {in: oldScene, subject: "slurm", node: "unasked",
+		make: func(t *testing.T, x *trial) {
+			x.slurmSays(t, "echo Invalid user id >&2; exit 1")
+			x.samara(t, "node", "add", x.node, "--scheduler", "slurm")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.suggests(t, "SLURM_JWT")
+			x.samara(t, "node", "set", x.node, "--scheduler", "none")
+		}},
+	"scheduler-unknown": {in: nodeScene, subject: "slurm", node: "unlisted",
+		make: func(t *testing.T, x *trial) {
+			x.slurmSays(t, `case $* in *show*) echo No nodes in the system; esac`)
+			x.add(t, "--scheduler", "slurm")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node set unlisted --scheduler none") }},
+	"quarantine-failed": {in: nodeScene, node: "undrained",
+		make: bootsWith(func(r *fleet.Report) {
+			r.Health.Failure, r.Failure = "check gpus: exit status 1", "drain: samara-slurm drain: exit status 1"
+		}),
+		fix: repair},
 
 	// The message that it refuses is about the other problems of the scene.
 	"webhook-failing": {in: nodeScene, subject: "chat",

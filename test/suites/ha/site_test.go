@@ -79,6 +79,7 @@ func (s *site) head(t *testing.T, number int) *head {
 		t.Fatal(err)
 	}
 	h := &head{lab.NewController(host, s.binary, s.dir), s}
+	h.Bin = filepath.Join(s.dir, "bin")
 	s.heads[number] = h
 	return h
 }

@@ -261,3 +261,10 @@ func (h *head) backdateKeys(t *testing.T, made time.Time) {
 	h.samara(t, h.restoring(backup)...)
 	h.serve(t)
 }
+
+// slurmSays gives all controllers a shell script as scontrol and squeue.
+func (s *scene) slurmSays(t *testing.T, script string) {
+	t.Helper()
+	s.voters[0].execute(t, "sh", "-ec", `mkdir -p "$0"; cd "$0"; printf '#!/bin/sh\n%s\n' "$1" >scontrol
+		chmod +x scontrol; ln -s scontrol squeue`, s.voters[0].Bin, script)
+}

@@ -316,7 +316,7 @@ func (w *world) isTrue(name string) bool {
 	case "node-flapping": // it lasts an hour
 		all, _ := w.machine(last).unorderedReboots()
 		return all >= 3 || all > 0 && w.mayHaveLostFacts()
-	case "node-quarantined":
+	case "node-quarantined", "quarantine-failed": // no machine has a policy that would run its drain command
 		m := w.machine(last)
 		return m.isSick(m.present())
 	case "wipe-failed":

@@ -1,0 +1,85 @@
+package problem
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
+)
+
+// This file has the checks of what keeps nodes from being drained. The subject of their problems is the scheduler.
+
+const codeSchedulerUnknown Code = "scheduler-unknown"
+
+// isAnswered reports whether the leader's questions to a scheduler can tell that a problem exists.
+func (f Facts) isAnswered(k key) bool {
+	s, asked := f.Schedulers[fleet.Scheduler(k.subject)]
+	isSilent := k.code == codeSchedulerUnknown && s.Failure != "" && s.Unknown == ""
+	return k.subject == "" || asked && !isSilent
+}
+
+// inScheduler reports whether a node has a scheduler, and is not in maintenance.
+func (f Facts) inScheduler(name fleet.Scheduler, node string) bool {
+	return f.State.SchedulerOfName(node) == name && !f.State.InMaintenance(node)
+}
+
+func schedulerUnknown(f Facts) (all []finding) {
+	for _, name := range slices.Sorted(maps.Keys(f.Schedulers)) {
+		what := fmt.Sprintf("%s does not know %s, so drains for quarantines and operations will fail", name, nodeRange)
+		fix := scheduler.AdviceForUnknown(name) + "; if they run no jobs: samara node set {nodes} --scheduler none"
+		nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(f.Schedulers[name].UnknownNodes())), func(node string) bool {
+			return !f.inScheduler(name, node)
+		})
+		if len(nodes) > 0 {
+			all = append(all, report(string(name), what, fix).of(nodes)...)
+		}
+	}
+	return all
+}
+
+// slurmFailing has no twin for Kubernetes, whose API server each controller probes: see apiServerFailing.
+func slurmFailing(f Facts) []finding {
+	failure := f.Schedulers[fleet.SchedulerSlurm].Failure
+	if failure == "" {
+		return nil
+	}
+	var nodes []string
+	for n := range f.State.Nodes() {
+		if f.inScheduler(fleet.SchedulerSlurm, n.Name) {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	what := "the leader cannot drain or return nodes in Slurm: " + failure
+	return report(string(fleet.SchedulerSlurm), what, "fix the reported error; controllers retry by themselves").of(nodes)
+}
+
+func quarantineFailed(f Facts) (all []finding) {
+	if len(f.Nodes.ToDrain) == 0 {
+		return nil
+	}
+	unknown, drained := map[fleet.Scheduler]map[string]bool{}, map[fleet.Scheduler]map[string]bool{}
+	for name, s := range f.Schedulers {
+		unknown[name], drained[name] = s.UnknownNodes(), s.DrainedNodes()
+	}
+	for _, node := range slices.Sorted(maps.Keys(f.Nodes.ToDrain)) {
+		why, fix := "", "drain the nodes in their scheduler by hand, and fix the reported error"
+		name := f.State.SchedulerOfName(node)
+		switch {
+		case name == "":
+			why = f.Nodes.ToDrain[node].Pattern
+		case unknown[name][node]:
+			why = fmt.Sprintf("%s does not know %s", name, nodeRange)
+			fix = "drain the nodes there by hand; " + scheduler.AdviceForUnknown(name)
+		case !drained[name][node]:
+			why = f.Schedulers[name].Failure
+		}
+		if why != "" {
+			what := "jobs may still start on " + nodestate.Names + " in spite of the quarantine: " + why
+			all = append(all, report(string(name), what, fix).of([]string{node})...)
+		}
+	}
+	return all
+}
