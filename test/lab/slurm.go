@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +20,7 @@ type Slurm struct {
 	Bin string
 
 	init  *Process
+	pid   int      // of init
 	enter []string // the arguments of nsenter
 }
 
@@ -53,7 +55,7 @@ mount -t tmpfs -o mode=755 tmpfs root/dev
 cp -a /dev/null /dev/zero /dev/random /dev/urandom root/dev
 ip link set lo up
 ip address add 10.1.0.1/32 dev lo # getaddrinfo finds nothing on a host that has only 127.0.0.1
-sed '/^\s*NodeName=/s/$/ NodeHostname=localhost/' >root/etc/slurm/slurm.conf
+sed '/NodeHostName=/!s/^\s*NodeName=.*/& NodeHostname=localhost/' >root/etc/slurm/slurm.conf
 exec chroot root bash -euc '
 	hostname localhost
 	echo "127.0.0.1 localhost" >/etc/hosts
@@ -91,7 +93,8 @@ func StartSlurm(ctx context.Context, dir, conf string, log Logf) (*Slurm, error)
 	if err != nil {
 		return nil, err
 	}
-	s.enter = []string{fmt.Sprint("--target=", c.Process.Pid), "--mount", "--net", "--uts", "--ipc", "--root", "--wd"}
+	s.pid = c.Process.Pid
+	s.enter = []string{fmt.Sprint("--target=", s.pid), "--mount", "--net", "--uts", "--ipc", "--root", "--wd"}
 	if err := errors.Join(s.writeCommands(), s.awaitStart(ctx)); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("start Slurm: %w", err)
@@ -138,6 +141,17 @@ func (s *Slurm) Run(ctx context.Context, script string) (string, error) {
 	c.Env = slurmEnv()
 	out, err := c.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
+}
+
+// Path returns where this machine sees a file of the cluster.
+func (s *Slurm) Path(name string) string { return fmt.Sprintf("/proc/%d/root%s", s.pid, name) }
+
+// Attach gives the cluster a port in a network, with an address, so that its scripts reach controllers.
+func (s *Slurm) Attach(ctx context.Context, n *Network, address netip.Prefix) error {
+	const script = `ip link add slurm up master "$1" type veth peer name port netns "$2"
+		nsenter --target "$2" --net sh -ec "ip address add $3 dev port; ip link set port up"`
+	_, err := n.Output(ctx, "sh", "-ec", script, "sh", Bridge, fmt.Sprint(s.pid), address.String())
+	return err
 }
 
 // Close ends all daemons and jobs.
