@@ -66,7 +66,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		}
 	}
 	if i.isSite {
-		if err := i.checkResult(cmd.Context()); err != nil {
+		if err := i.checkResult(cmd.Context(), &plan); err != nil {
 			return err
 		}
 	}
@@ -114,7 +114,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 }
 
 // checkResult adds findings about the images of a site, and about the files that its nodes will have.
-func (i *importer) checkResult(ctx context.Context) error {
+func (i *importer) checkResult(ctx context.Context, plan *api.Change) error {
 	if err := i.CheckImages(ctx); err != nil {
 		return err
 	}
@@ -124,6 +124,7 @@ func (i *importer) checkResult(ctx context.Context) error {
 			migrate.Finding{Outcome: migrate.Unresolved, Text: "none was checked: " + err.Error()})
 		return ctx.Err()
 	}
+	plan.Warnings = append(plan.Warnings, i.CheckFlaws(after)...)
 	return i.CheckNames(ctx, after, i.exchangeDNS)
 }
 
@@ -135,6 +136,9 @@ func (i *importer) importSiteImage(cmd *cobra.Command, image migrate.Image) (v f
 	tree, _, err := importplan.ReadImage(cmd.Context(), image)
 	if err != nil {
 		return v, err
+	}
+	for _, flaw := range tree.Flaws() { // the plan has named those that remain with the nodes' overlays
+		progress.omitted = append(progress.omitted, flaw.String())
 	}
 	return i.importTree(cmd, tree, image.Name, i.options.Message, api.ImageSource{Name: image.Path}, progress)
 }

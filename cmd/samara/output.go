@@ -275,6 +275,7 @@ type progressBar struct {
 	w        io.Writer
 	terminal bool
 	now      func() time.Time
+	omitted  []string // warnings that are not printed
 
 	step      string // of the last line
 	printed   time.Time
@@ -290,6 +291,9 @@ func (a *app) newProgressBar(cmd *cobra.Command) *progressBar {
 // update prints p, unless the last line of the same step is recent.
 func (b *progressBar) update(p api.Progress) {
 	now := b.now()
+	if slices.Contains(b.omitted, p.Warning) {
+		return
+	}
 	if p.Warning != "" {
 		b.close()
 		b.step = "" // the next update starts a line

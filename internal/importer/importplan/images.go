@@ -50,8 +50,16 @@ var bootFiles = regexp.MustCompile(`^(boot/config-|(usr/)?lib/modules/|(dev|proc
 
 // ReadImage returns the files of an image without those that the site excludes, and how many these are.
 func ReadImage(ctx context.Context, i migrate.Image) (tree *rootfs.Tree, left int, err error) {
-	if tree, err = rootfs.ReadDirectory(ctx, i.Path); err != nil || i.Excludes == nil {
-		return tree, 0, err
+	if tree, err = rootfs.ReadDirectory(ctx, i.Path); err != nil {
+		return nil, 0, err
+	}
+	return tree, removeExcluded(tree, i), nil
+}
+
+// removeExcluded removes the files that the site excludes from an image, and returns how many these are.
+func removeExcluded(tree *rootfs.Tree, i migrate.Image) (left int) {
+	if i.Excludes == nil {
+		return 0
 	}
 	kernels := tree.KernelFiles()
 	var prune func(dir string) (isEmpty bool)
@@ -71,5 +79,5 @@ func ReadImage(ctx context.Context, i migrate.Image) (tree *rootfs.Tree, left in
 		return isEmpty
 	}
 	prune("")
-	return tree, left, nil
+	return left
 }
