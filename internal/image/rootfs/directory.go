@@ -19,12 +19,15 @@ import (
 // ReadDirectory returns the tree below a directory. Reading all of it needs root. Sockets, excluded files and the data of a
 // controller are left out. The contents of files are read later, as many bytes as there are now.
 func ReadDirectory(ctx context.Context, dir string) (*Tree, error) {
-	r := &directoryReader{root: strings.TrimSuffix(dir, "/") + "/", inodes: map[inode]*File{}}
-	f, err := r.read(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	return &Tree{root: f}, nil
+	return new(directoryReader).readTree(ctx, dir)
+}
+
+// ReadFilesystem is ReadDirectory, but does not enter the directories on which other filesystems are mounted. It also
+// returns their paths in the tree.
+func ReadFilesystem(ctx context.Context, dir string) (_ *Tree, mounts []string, _ error) {
+	r := &directoryReader{skipsMounts: true}
+	tree, err := r.readTree(ctx, dir)
+	return tree, r.mounts, err
 }
 
 type inode struct{ device, number uint64 }
@@ -32,6 +35,19 @@ type inode struct{ device, number uint64 }
 type directoryReader struct {
 	root   string          // ends with a slash, which follows a symlink
 	inodes map[inode]*File // with several hard links
+
+	skipsMounts bool
+	device      uint64   // of the root
+	mounts      []string // that were skipped
+}
+
+func (r *directoryReader) readTree(ctx context.Context, dir string) (*Tree, error) {
+	r.root, r.inodes = strings.TrimSuffix(dir, "/")+"/", map[inode]*File{}
+	f, err := r.read(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	return &Tree{root: f}, nil
 }
 
 // read returns a file and everything below it, or nil if it is to be left out.
@@ -85,6 +101,13 @@ func (r *directoryReader) read(ctx context.Context, name string) (*File, error) 
 	case tar.TypeSymlink:
 		f.Link, err = os.Readlink(full)
 	case tar.TypeDir:
+		if name == "" {
+			r.device = st.Dev
+		}
+		if r.skipsMounts && st.Dev != r.device {
+			r.mounts = append(r.mounts, "/"+name)
+			return f, nil
+		}
 		return f, r.readEntries(ctx, name, f)
 	}
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
@@ -35,9 +36,12 @@ func (p *Plan) CheckImages(ctx context.Context) error {
 		for _, text := range warnings {
 			note(migrate.InImages, "", text)
 		}
-		if left > 0 {
+		if len(left.Mounts) > 0 {
+			note(migrate.Changed, i.Path, "it lacks the filesystems that are mounted at "+strings.Join(left.Mounts, ", "))
+		}
+		if left.Excluded > 0 {
 			note(migrate.Changed, i.Excludes.File, fmt.Sprintf("it lacks the %s that this list excludes; "+
-				"kernels, their modules and boot loaders stay", phrase.Count(left, "file")))
+				"kernels, their modules and boot loaders stay", phrase.Count(left.Excluded, "file")))
 		}
 	}
 	return nil
@@ -48,12 +52,19 @@ func (p *Plan) CheckImages(ctx context.Context) error {
 var bootFiles = regexp.MustCompile(`^(boot/config-|(usr/)?lib/modules/|(dev|proc|run|sys|tmp)$|` +
 	`(boot|usr/(lib|lib64|share))/.*\.efi(\.signed.*)?$)`)
 
-// ReadImage returns the files of an image without those that the site excludes, and how many these are.
-func ReadImage(ctx context.Context, i migrate.Image) (tree *rootfs.Tree, left int, err error) {
-	if tree, err = rootfs.ReadDirectory(ctx, i.Path); err != nil {
-		return nil, 0, err
+// LeftOut is what the directory of an image has, and neither Warewulf nor xCAT gives to nodes.
+type LeftOut struct {
+	Excluded int      // files that the site's list names
+	Mounts   []string // where other filesystems are mounted, such as the server's /home
+}
+
+// ReadImage returns the files of an image that its nodes get.
+func ReadImage(ctx context.Context, i migrate.Image) (*rootfs.Tree, LeftOut, error) {
+	tree, mounts, err := rootfs.ReadFilesystem(ctx, i.Path)
+	if err != nil {
+		return nil, LeftOut{}, err
 	}
-	return tree, removeExcluded(tree, i), nil
+	return tree, LeftOut{Excluded: removeExcluded(tree, i), Mounts: mounts}, nil
 }
 
 // removeExcluded removes the files that the site excludes from an image, and returns how many these are.
