@@ -126,7 +126,9 @@ func TestLoginFromSetupToLogout(t *testing.T) {
 	r.run(r.admin, "sso set --client-secret-file ca.crt", exitOK, "(new secret)")
 	r.run(r.mia, first, exitFailed, "invalid_client")
 	r.run(r.admin, "events --kind denied", exitOK, "invalid_client")
-	r.run(r.admin, "sso set --client-secret-file secret", exitOK, "(new secret)")
+	r.run(r.admin, "sso set --client-secret-file secret --scopes "+oidc.ForeignScope, exitOK, "(new secret)")
+	out = r.run(r.mia, first, exitFailed, "invalid_scope")
+	r.run(r.admin, r.try(out, "samara sso set --scopes profile,email"), exitOK, "scopes")
 
 	r.run(r.mia, "context set spare --server "+r.address+" --identity admin", exitOK, "")
 	r.run(r.mia, first+" --name spare", exitInvalid, "not that of a login")

@@ -13,6 +13,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -26,6 +28,9 @@ const (
 	ClientID     = "samara"
 	ClientSecret = "a secret+with/symbols"
 )
+
+// ForeignScope is a scope of another client, which the device endpoint refuses.
+const ForeignScope = "foreign"
 
 // Claims are the content of a token. A nil value removes a claim.
 type Claims map[string]any
@@ -152,6 +157,9 @@ func (p *Provider) answer(r *http.Request) Claims {
 	}
 	if !p.accepts(p.credentials(r)) {
 		return Claims{"error": "invalid_client"}
+	}
+	if slices.Contains(strings.Fields(r.Form.Get("scope")), ForeignScope) {
+		return Claims{"error": "invalid_scope"}
 	}
 	if r.URL.Path == "/device" {
 		code := rand.Text()
