@@ -124,6 +124,9 @@ func nodeItem(n *api.NodeView, now time.Time, forScripts bool) listItem {
 
 // image returns the version that a node boots next, after the one that it runs if that is another: "debian:3 -> debian:4".
 func (n *listItem) image() string {
+	if v, ok := n.view.(*api.NodeView); ok && v.LocalSystem != "" {
+		return ""
+	}
 	next := cmp.Or(n.next, n.settings.Image.String()) // it may not exist
 	if n.running == "" || n.running == next {
 		return next

@@ -487,6 +487,9 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 			}
 		}
 		fields := known.fields
+		if old.BootsLocally() && next.BootsLocally() { // no refresh and no boot applies anything there
+			fields = slices.DeleteFunc(slices.Clone(fields), func(f Field) bool { return f.Needs != "" })
+		}
 		if len(fields) == 0 || slices.Equal(fields, own[name]) {
 			continue
 		}

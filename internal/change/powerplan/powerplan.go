@@ -148,7 +148,7 @@ func Consequences(action power.Action, nodes []nodestate.NodeView) []string {
 	add(Interrupts(action), external, "booted by another server; "+cmp.Or(ofExternal, "any jobs there end"))
 	ofLocal := map[power.Action]string{Reboot: "a reboot is refused", power.Soft: "all that runs there ends"}[action]
 	add(Interrupts(action), local, "booted from a local disk; "+
-		cmp.Or(ofLocal, "data that is not written yet is lost, unless you use samara power soft"))
+		cmp.Or(ofLocal, "data that is not written yet is lost"))
 	add(Boots(action), unbootable, "no image to boot next")
 	return warnings
 }

@@ -88,7 +88,7 @@ func localBootWarnings(c Change) []string {
 		add(n.BootsLocally() && !was.BootsLocally(), "the next boot is from the local disk, which must be in the "+
 			"firmware's boot order; no image, overlay, check or disk setting applies then")
 		add(was.BootsLocally() && !n.BootsLocally(), "the next boot is from the network, and not from the local disk; "+
-			"disk settings apply then, which samara node disks shows")
+			"disk settings apply then; see samara node disks NODES")
 		add(isIdlePort(n) && !isIdlePort(was) && !was.BootsLocally(), "ready_port has no effect without local_boot")
 		add(escapesBudget(c.After, n) && !escapesBudget(c.Before, was), "without ready_port, max_down does not count "+
 			"a node that boots its own disk")
