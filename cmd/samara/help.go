@@ -95,7 +95,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		}
 	case "samara rollout start":
 		headings = []heading{
-			{"What to roll out", "revision reboot bios firmware only method no-prefetch promote name"},
+			{"What to roll out", "revision reboot bios firmware success-status only method no-prefetch promote name"},
 			{"Waves", "canaries wave group-by"},
 			{"Failures", "timeout max-failures rollback"},
 		}

@@ -338,6 +338,7 @@ declare namespace Api {
     image?: BootImage;
     interfaces: BootInterface[] | null;
     loaders?: string[];
+    local_boot?: boolean;
     node: string;
     notes: string[] | null;
     obstacles: string[] | null;
@@ -413,6 +414,7 @@ declare namespace Api {
     flapping?: boolean;
     in_maintenance?: boolean;
     label?: string;
+    local_system?: string;
     nodes: string[] | null;
     outdated?: boolean;
     pending?: boolean;
@@ -695,6 +697,7 @@ declare namespace Api {
     kexec?: boolean;
     legacy_soft_reboot?: boolean;
     local_boot?: boolean;
+    local_system?: string;
     maintenance?: Maintenance;
     managed?: Record<string, ManagedField>;
     max_down?: string;
@@ -1187,6 +1190,7 @@ declare namespace Api {
     rollback?: boolean;
     select: string;
     shown?: string;
+    success_statuses?: number[];
     timeout_ns?: number;
     wave_size?: number;
   }
@@ -1263,6 +1267,7 @@ declare namespace Api {
     device_client_id?: string;
     groups: SSOGroup[] | null;
     groups_claim?: string;
+    has_device_secret?: boolean;
     has_secret?: boolean;
     issuer: string;
     life_ns?: number;
