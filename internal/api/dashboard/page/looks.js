@@ -46,8 +46,8 @@ export const looks = {
   unknown: { label: "unknown", tone: "muted", shape: diamond + "M5 2.8 7.2 5 5 7.2 2.8 5z", select: "&state=unknown" },
   off: { label: "off", tone: "faint", shape: "M1 4h8v2H1z", select: "&down=off" },
   silent: { label: "silent", tone: "muted", shape: "M0 3.5h10v3H0z", select: "&state=silent,&down=false" },
-  local: { label: "own disk", tone: "calm", shape: "M0 2h10v6H0zM7 4h2v2H7z", select: "&state=local" },
-  unready: { label: "own disk, unready", tone: "warn", shape: "M0 2h10v6H0zM1.5 3.5h7v3h-7z", select: "&state=unready" },
+  local: { label: "local", tone: "calm", shape: "M0 2h10v6H0zM7 4h2v2H7z", select: "&state=local" },
+  unready: { label: "unready", tone: "warn", shape: "M0 2h10v6H0zM1.5 3.5h7v3h-7z", select: "&state=unready" },
   external: { label: "external", tone: "muted", shape: "M7 0h3L3 10H0z", select: "&state=external" },
   unseen: { label: "unseen", tone: "faint", shape: "M3 3h4v4H3z", select: "&state=unseen" },
 };
