@@ -3,6 +3,7 @@ package precheck
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rules"
@@ -68,10 +69,45 @@ func (c Checker) proveFiles(ctx context.Context, change rules.Change) (warnings 
 		}
 		warnings = append(warnings, f.String())
 	}
-	if more := len(warnings) - maxFileWarnings; more > 0 {
-		warnings = append(warnings[:maxFileWarnings], fmt.Sprintf("%d more about files; %s", more, checkCommand))
+	return limitFileWarnings(warnings), nil
+}
+
+// warnOfFiles returns what is newly wrong with the files of the nodes whose image has another current version after a
+// change, such as a user whose uid differs from that on the head node. It refuses nothing.
+func (c Checker) warnOfFiles(ctx context.Context, change rules.Change) (warnings []string, _ error) {
+	if c.Files == nil || !c.ReadsSecrets {
+		return nil, nil
 	}
-	return warnings, nil
+	change.Nodes = nil
+	for n := range change.After.ResolveAll() {
+		before, _ := change.Before.Image(n.Image.Name)
+		after, _ := change.After.Image(n.Image.Name)
+		if before.Current != after.Current || before.OtherCurrent != after.OtherCurrent {
+			change.Nodes = append(change.Nodes, n.Name)
+		}
+	}
+	if change.Nodes == nil {
+		return nil, nil
+	}
+	progress, checked := patience.Count(ctx, "check files", "nodes")
+	defer checked()
+	failures, err := c.Files.Prove(ctx, change, nil, progress)
+	if err != nil {
+		return []string{fmt.Sprintf("the files of nodes could not be checked: %v; %s", err, checkCommand)}, nil
+	}
+	// The import of a version has named the flaws that it has by itself.
+	failures = slices.DeleteFunc(failures, func(f *overlay.Failure) bool { return f.Flaw && f.Overlay == "" })
+	for _, f := range overlay.Findings(failures) {
+		warnings = append(warnings, f.String())
+	}
+	return limitFileWarnings(warnings), nil
+}
+
+func limitFileWarnings(warnings []string) []string {
+	if more := len(warnings) - maxFileWarnings; more > 0 {
+		return append(warnings[:maxFileWarnings], fmt.Sprintf("%d more about files; %s", more, checkCommand))
+	}
+	return warnings
 }
 
 // newTemplates returns the templates that a change adds or replaces. An import brings all overlays of a site, so those

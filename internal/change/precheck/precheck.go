@@ -93,7 +93,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 	case fleet.PromoteImage, fleet.CopyImage, fleet.PromoteRollout:
 		return []check{
 			onAllNodes(c.checkSecureBoot), onAllNodes(c.warnOfDisks), onAllNodes(warnOfRollouts),
-			onAllNodes(c.warnOfModules),
+			onAllNodes(c.warnOfModules), c.warnOfFiles,
 		}
 	}
 	return nil
@@ -179,7 +179,8 @@ func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet
 	if err != nil {
 		return nil, nil // the rollout itself is refused
 	}
-	if _, err = c.proveFiles(ctx, change); err != nil {
+	files, err := c.proveFiles(ctx, change)
+	if err != nil {
 		return nil, err
 	}
 	everyNode := change
@@ -189,15 +190,18 @@ func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet
 		return nil, err
 	}
 	disks, err := c.warnOfDisks(ctx, change)
-	return append(loaders, disks...), err
+	return slices.Concat(loaders, disks, files), err
 }
 
-// ImageWarnings returns what is wrong for nodes that boot another image version after a change.
+// ImageWarnings returns what is wrong for nodes that boot another image version after a change. It is for those
+// who may import images, and they may also read secrets.
 func (c Checker) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
+	c.ReadsSecrets = true
 	change := rules.Change{Before: before, After: after, Nodes: overlay.NodeNames(after)}
 	disks, _ := c.Disks.Check(ctx, diskChange(change, true)) // a lenient check refuses nothing
 	loaders, _ := c.warnOfSecureBoot(ctx, change)            // it only warns
-	return slices.Concat(disks, loaders, ownership.Warnings(change))
+	files, _ := c.warnOfFiles(ctx, change)                   // it only warns
+	return slices.Concat(disks, loaders, files, ownership.Warnings(change))
 }
 
 // run returns the warnings of some checks, or the first refusal.
