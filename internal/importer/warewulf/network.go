@@ -77,7 +77,10 @@ func (e *editor) addBootNetwork(from serverNetwork, boots bool) {
 				e.Add(migrate.NotTaken, e.serverFile, from.line, fleet.Ref{}, from.maskKey,
 					fmt.Sprintf("the server's network is %s; network %s stays %s", from.subnet, n.Name, n.Subnet))
 			}
-			if e.IsFirst && boots && n.DHCP != fleet.DHCPOff && !n.MigrateFrom.IsValid() {
+			cluster, _ := e.State.Cluster()
+			isOldServer := func(c fleet.Controller) bool { return c.Address == from.address }
+			isReplaced := slices.ContainsFunc(cluster.Controllers, isOldServer)
+			if e.IsFirst && boots && !isReplaced && n.DHCP != fleet.DHCPOff && !n.MigrateFrom.IsValid() {
 				e.Add(migrate.NotTaken, "", 0, fleet.Ref{}, "", fmt.Sprintf(
 					"two servers would answer the nodes; if %s still boots them: samara network set %s --migrate-from %s",
 					from.address, n.Name, from.address))
