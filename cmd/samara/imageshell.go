@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -27,6 +28,7 @@ type imageSession struct {
 	binds   []string
 	stage   bool
 	message string
+	script  string // only image exec has it
 }
 
 func (s *imageSession) add(a *app, cmd *cobra.Command) *cobra.Command {
@@ -63,17 +65,47 @@ you are asked before they are imported.`,
 
 func newImageExec(a *app) *cobra.Command {
 	var s imageSession
-	return s.add(a, &cobra.Command{
-		Use:   "exec IMAGE[:VERSION] -- COMMAND...",
+	cmd := s.add(a, &cobra.Command{
+		Use:   "exec IMAGE[:VERSION] [-- COMMAND...]",
 		Short: "Change an image with a command",
 		Long: `Run a command in an image. If it succeeds and has changed something, the result
-is imported as a new version. The exit status is that of the command.`,
+is imported as a new version. The exit status is that of the command.
+
+To make one version of several edits, put them into a --script. The image's bash
+runs it with -e, -x and pipefail, or else its sh with -e and -x. So the first
+command that fails ends the script, and there is no new version. The commands of
+a script get no input.`,
 		Example: `  samara image exec debian -- sh -c 'apt-get update && apt-get install --yes numactl'
-  samara image exec debian -- sh < setup.sh`,
-		Args: cobra.MinimumNArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error { return a.changeImage(cmd, args[0], s, args[1:]) },
+  samara image exec debian --script setup.sh --bind /:/head:ro`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 || (len(args) > 1) == (s.script != "") {
+				return errors.New("want an image, and either a command or --script")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if s.script == "" {
+				return a.changeImage(cmd, args[0], s, args[1:])
+			}
+			if s.script != "-" {
+				script, err := os.ReadFile(s.script)
+				if err != nil {
+					return usagef("--script: %w", err)
+				}
+				cmd.SetIn(bytes.NewReader(script))
+			}
+			return a.changeImage(cmd, args[0], s, []string{"sh", "-ec", runScript})
+		},
 	})
+	cmd.Flags().StringVar(&s.script, "script", "", "`file` with a shell script to run, or - for standard input")
+	return cmd
 }
+
+// runScript runs the script on its standard input. It saves the script first, since a command that reads its input
+// would otherwise consume the rest of the script, and the image would get only some of the edits.
+const runScript = `cat >/run/script
+command -v bash >/dev/null && exec bash -ex -o pipefail /run/script
+exec sh -ex /run/script`
 
 // A commandError is the exit status of a command that failed in an image.
 type commandError int
