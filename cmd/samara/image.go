@@ -73,6 +73,11 @@ NVIDIA driver, or was not checked.`,
   samara image show debian:3 -o yaml`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, imageNames),
+		PostRun: func(cmd *cobra.Command, _ []string) {
+			if !a.isTerminal(cmd.OutOrStdout()) && !cmd.Flags().Changed("output") {
+				cmd.PrintErrf("note: %s; -o table hides this note\n", chrootAdvice)
+			}
+		},
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
 		ref, err := parseImage(args[0])
 		if err != nil {

@@ -310,6 +310,16 @@ func flagError(cmd *cobra.Command, err error) error {
 	if !errors.As(err, &unknown) {
 		return usageError{err}
 	}
+	if cmd.HasSubCommands() && wwctlAdvice(cmd, "") != "" {
+		return unknownCommand(cmd, cmd.Flags().Arg(0))
+	}
+	flag := "--" + unknown.GetSpecifiedName()
+	if unknown.GetSpecifiedShortnames() != "" {
+		flag = flag[1:]
+	}
+	if advice := wwctlAdvice(cmd, flag); advice != "" {
+		return usagef("%w; %s", err, advice)
+	}
 	var names []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {
@@ -339,14 +349,20 @@ func group(name, short string, subcommands ...*cobra.Command) *cobra.Command {
 			if len(args) == 0 {
 				return cmd.Help()
 			}
-			if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-				return usagef("unknown command %q for %q; did you mean %s?", args[0], cmd.CommandPath(), strings.Join(near, " or "))
-			}
-			return usagef("unknown command %q for %q; see %s --help", args[0], cmd.CommandPath(), cmd.CommandPath())
+			return unknownCommand(cmd, args[0])
 		}}
 	cmd.SuggestionsMinimumDistance = 2
 	cmd.AddCommand(subcommands...)
 	return cmd
+}
+
+// unknownCommand returns the error about a subcommand that cmd does not have.
+func unknownCommand(cmd *cobra.Command, name string) error {
+	advice := "see " + cmd.CommandPath() + " --help"
+	if near := cmd.SuggestionsFor(name); len(near) > 0 {
+		advice = "did you mean " + strings.Join(near, " or ") + "?"
+	}
+	return usagef("unknown command %q for %q; %s", name, cmd.CommandPath(), cmp.Or(wwctlAdvice(cmd, ""), advice))
 }
 
 // nameArgumentErrors makes errors about positional arguments usageErrors that name the command and its usage.
@@ -354,6 +370,9 @@ func nameArgumentErrors(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			if err := cmp.Or(check(cmd, args), noEmptySelection(cmd, args)); err != nil {
+				if advice := wwctlAdvice(cmd, ""); advice != "" {
+					err = fmt.Errorf("%w; %s", err, advice)
+				}
 				return usagef("%s: %w; usage: %s", strings.TrimPrefix(cmd.CommandPath(), "samara "), err, cmd.UseLine())
 			}
 			return nil

@@ -168,6 +168,21 @@ The first four flags take a list that is separated by commas, and an empty value
 take one item, which may contain commas, and you repeat them for several items.
 `
 
+const wwctlIntroduction = `
+## Commands and flags that Samara does not have
+
+These words of Warewulf 4.5 to 4.7 fail, change nothing, and print the advice of this table. A command that Samara has
+too is listed because its arguments differ. Only the first row does not fail. It prints a table, and then the advice.
+`
+
+// asCode formats each item of a list as code.
+func asCode(list, separator string) string {
+	if list == "" {
+		return ""
+	}
+	return "`" + strings.ReplaceAll(list, separator, "`, `") + "`"
+}
+
 func TestReferenceOfWarewulfFlags(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(warewulfIntroduction + record.Head("also accepted", "Samara's spelling"))
@@ -188,6 +203,12 @@ func TestReferenceOfWarewulfFlags(t *testing.T) {
 	b.WriteString("\n## Flags that differ only in their names\n" + record.Head("also accepted", "Samara's spelling"))
 	for _, old := range slices.Sorted(maps.Keys(oldSpellings())) {
 		b.WriteString(record.Row(flagText(old, ""), flagText(oldSpellings()[old], "")))
+	}
+	b.WriteString(wwctlIntroduction + record.Head("wwctl", "flags", "what to do"))
+	b.WriteString(record.Row("`CHROOT=$(wwctl image show IMAGE)`", "", record.Plain(chrootAdvice)))
+	for _, h := range wwctlHints() {
+		commands := cmp.Or(asCode(h.commands, ", "), "all commands")
+		b.WriteString(record.Row(commands, asCode(h.flags, " "), record.Plain(h.advice)))
 	}
 	record.CheckPage(t, "warewulf-flags.md", b.String())
 }
