@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/prober"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 	"github.com/samara-hpc/samara/seeder/origin"
@@ -32,6 +33,7 @@ type health struct {
 	started    time.Time
 	servers    func() serverprobe.Report
 	probes     *prober.Prober
+	slurm      scheduler.SlurmAccess
 	neighbours [2]memo.Last[string, int] // for IPv4 and IPv6
 }
 
@@ -141,7 +143,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: time.Now().UTC(),
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
 		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age,
-		Waits: scheduled.Waits, Schedulers: scheduled.Statuses,
+		Waits: scheduled.Waits, Schedulers: scheduled.Statuses, SlurmFailure: h.slurm.Failure(),
 	}
 }
 

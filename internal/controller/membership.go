@@ -120,6 +120,7 @@ func factsOf(s peerStatus, v api.ControllerView, cluster string) problem.Control
 		BlobsCorrupt: s.Heartbeat.BlobsCorrupt,
 		DiskFree:     v.Disk.Free,
 		DiskSize:     v.Disk.Size,
+		SlurmFailure: s.Heartbeat.SlurmFailure,
 	}
 	var stats raftstore.Status
 	switch {

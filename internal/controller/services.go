@@ -355,6 +355,8 @@ func (s *services) openMonitor(fleet.Cluster) error {
 	s.run("probes of nodes", func(ctx context.Context) error {
 		return s.health.probes.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
 	})
+	s.health.slurm.State = s.state
+	s.run("checks of Slurm", s.health.slurm.Run)
 	s.run("probes of ready ports", func(ctx context.Context) error {
 		return prober.RunPorts(ctx, s.state, s.journal, new(net.Dialer).DialContext)
 	})

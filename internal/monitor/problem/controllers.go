@@ -78,6 +78,8 @@ type Controller struct {
 	BlobsCorrupt int
 	DiskFree     int64 // bytes
 	DiskSize     int64 // 0 if it is not known
+
+	SlurmFailure *string // see scheduler.SlurmAccess
 }
 
 // A controllerCheck returns what is wrong with a controller, without its name, and the fix; "" if nothing is. self is

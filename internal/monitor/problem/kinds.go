@@ -96,6 +96,8 @@ func Kinds() []Kind {
 		{kubernetesFailing, Warning, "The API server of Kubernetes does not answer, refuses the token, or is not set.",
 			byProbe, apiServerFailing},
 		{"slurm-failing", Warning, "The leader cannot ask Slurm, or cannot change its nodes.", byScheduler, slurmFailing},
+		{codeSlurmAccess, Warning, "A controller lacks Slurm's commands, or the right to use them.", byScheduler,
+			slurmAccess},
 		{codeSchedulerUnknown, Warning, "The scheduler of a node does not know it, so it cannot be drained.", byScheduler,
 			schedulerUnknown},
 		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},

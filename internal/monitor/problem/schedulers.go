@@ -12,10 +12,16 @@ import (
 
 // This file has the checks of what keeps nodes from being drained. The subject of their problems is the scheduler.
 
-const codeSchedulerUnknown Code = "scheduler-unknown"
+const (
+	codeSchedulerUnknown Code = "scheduler-unknown"
+	codeSlurmAccess      Code = "slurm-access" // its subject is a controller
+)
 
 // isAnswered reports whether the leader's questions to a scheduler can tell that a problem exists.
 func (f Facts) isAnswered(k key) bool {
+	if k.code == codeSlurmAccess {
+		return !slices.ContainsFunc(f.Controllers, func(c Controller) bool { return c.ID == k.subject && !f.hasChecked(c) })
+	}
 	s, asked := f.Schedulers[fleet.Scheduler(k.subject)]
 	isSilent := k.code == codeSchedulerUnknown && s.Failure != "" && s.Unknown == ""
 	return k.subject == "" || asked && !isSilent
@@ -52,8 +58,25 @@ func slurmFailing(f Facts) []finding {
 			nodes = append(nodes, n.Name)
 		}
 	}
-	what := "the leader cannot drain or return nodes in Slurm: " + failure
+	what := fmt.Sprintf("the leader %s cannot drain or return nodes in Slurm: %s", f.Self.Leader, failure)
 	return report(string(fleet.SchedulerSlurm), what, "fix the reported error; controllers retry by themselves").of(nodes)
+}
+
+// hasChecked reports whether the result of a controller's check of Slurm is known, and the leader can ask Slurm.
+func (f Facts) hasChecked(c Controller) bool {
+	leader, asked := f.Schedulers[fleet.SchedulerSlurm]
+	return asked && leader.Failure == "" && c.Alive && c.SlurmFailure != nil
+}
+
+// slurmAccess finds the controllers that could not take over from the leader.
+func slurmAccess(f Facts) []finding {
+	return controllers(func(c Controller, _ string) (what, fix string) {
+		if !f.hasChecked(c) || *c.SlurmFailure == "" {
+			return "", ""
+		}
+		return "could not drain nodes in Slurm as the leader: " + *c.SlurmFailure,
+			"fix the reported error; the controller retries by itself"
+	})(f)
 }
 
 func quarantineFailed(f Facts) (all []finding) {

@@ -72,3 +72,23 @@ func TestSilenceOfASchedulerEndsNoProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestControllerThatCouldNotTakeOverSlurmIsAProblem(t *testing.T) {
+	for name, c := range map[string]struct {
+		leader   string
+		follower *string
+		want     int
+	}{
+		"it fails":             {"", new("not installed"), 1},
+		"it works":             {"", new(""), 0},
+		"it has not checked":   {"", nil, 0},
+		"the leader fails too": {"no munge", new("no munge"), 0},
+	} {
+		f := healthy(t, 0)
+		f.Schedulers = scheduler.Statuses{fleet.SchedulerSlurm: {Failure: c.leader}}
+		f.Controllers = []Controller{{ID: "head2", Alive: true, SlurmFailure: c.follower}}
+		if got := slurmAccess(f); len(got) != c.want {
+			t.Errorf("%s: got %v, want %d problems", name, got, c.want)
+		}
+	}
+}

@@ -22,7 +22,10 @@ const (
 	maxHostlist  = 100_000     // in bytes; Linux refuses an argument of more than 128 KiB
 )
 
-var errNodeRefused = errors.New("refused by Slurm; see scontrol show node and the log of slurmctld")
+var (
+	errNodeRefused = errors.New("refused by Slurm; see scontrol show node and the log of slurmctld")
+	errNoAnswer    = errors.New("slurmctld does not answer")
+)
 
 // Slurm is the Scheduler for Slurm 20.11 and later. It runs scontrol and squeue from PATH with the environment of this
 // process, so SLURM_CONF and SLURM_JWT apply. The zero value is ready, and its methods are safe for concurrent use.
@@ -194,7 +197,7 @@ func slurmHostlists(names []string) []string {
 
 // run returns the output of one of Slurm's commands.
 func (s *Slurm) run(ctx context.Context, program string, args ...string) (string, error) {
-	timeout := fmt.Errorf("slurmctld does not answer within %v; check it with scontrol ping", slurmTimeout)
+	timeout := fmt.Errorf("%w within %v; check it with scontrol ping", errNoAnswer, slurmTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, slurmTimeout, timeout)
 	defer cancel()
 	var stdout, stderr strings.Builder
@@ -209,7 +212,7 @@ func (s *Slurm) run(ctx context.Context, program string, args ...string) (string
 	s.admin.Store(false)
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return "", fmt.Errorf("%s is not installed on this controller; install Slurm's commands in its PATH", program)
+		return "", fmt.Errorf("%s is not installed on that controller; install Slurm's commands in its PATH", program)
 	case ctx.Err() != nil:
 		return "", fmt.Errorf("%s: %w", program, context.Cause(ctx))
 	}
@@ -237,9 +240,9 @@ func advice(message string) error {
 		return errors.New("this user may not change nodes; give the controller a SLURM_JWT of Slurm's own user, " +
 			"or give its user AdminLevel=Administrator")
 	case has("authentication error", "Munge", "auth/jwt"):
-		return errors.New("slurmctld cannot authenticate this controller; check munge, or renew SLURM_JWT")
+		return errors.New("slurmctld cannot authenticate that controller; check munge, or renew SLURM_JWT")
 	case has("Unable to contact slurm controller", "Socket timed out", "Zero Bytes", "standby mode"):
-		return errors.New("slurmctld does not answer; check it with scontrol ping")
+		return fmt.Errorf("%w; check it with scontrol ping", errNoAnswer)
 	}
-	return errors.New("check that scontrol show nodes works on this controller, as the user that runs Samara")
+	return errors.New("check that scontrol show nodes works on that controller, as the user that runs Samara")
 }

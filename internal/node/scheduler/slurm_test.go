@@ -40,7 +40,7 @@ func TestLongHostlistsAreSplit(t *testing.T) {
 func TestMissingCommandsAreNamed(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	var s Scheduler = new(Slurm)
-	const want = "scontrol is not installed on this controller"
+	const want = "scontrol is not installed on that controller"
 	if _, err := s.Nodes(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}

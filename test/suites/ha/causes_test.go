@@ -220,9 +220,17 @@ var causes = map[problem.Code]cause{
 			x.suggests(t, "SLURM_JWT")
 			x.samara(t, "node", "set", x.node, "--scheduler", "none")
 		}},
+	// The next row has the node and the stand-in for Slurm, which refuses the fourth controller while a file exists.
+	"slurm-access": {in: nodeScene, subject: "head4",
+		make: func(t *testing.T, x *trial) { must(t, os.WriteFile(x.slurmRefusal(), nil, 0o600)) },
+		fix: func(t *testing.T, x *trial) {
+			x.suggests(t, "SLURM_JWT")
+			must(t, os.Remove(x.slurmRefusal()))
+		}},
 	"scheduler-unknown": {in: nodeScene, subject: "slurm", node: "unlisted",
 		make: func(t *testing.T, x *trial) {
-			x.slurmSays(t, `case $* in *show*) echo No nodes in the system; esac`)
+			x.slurmSays(t, fmt.Sprintf(`if [ -e %s ] && ip -o address | grep -q ' %s/'; then echo Invalid user id; exit 1; fi
+				case $* in *show*) echo No nodes in the system; esac`, x.slurmRefusal(), x.fourth.Host.Address))
 			x.add(t, "--scheduler", "slurm")
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node set unlisted --scheduler none") }},

@@ -268,3 +268,6 @@ func (s *scene) slurmSays(t *testing.T, script string) {
 	s.voters[0].execute(t, "sh", "-ec", `mkdir -p "$0"; cd "$0"; printf '#!/bin/sh\n%s\n' "$1" >scontrol
 		chmod +x scontrol; ln -s scontrol squeue`, s.voters[0].Bin, script)
 }
+
+// slurmRefusal returns the path of a file that a script of slurmSays may look for.
+func (s *scene) slurmRefusal() string { return filepath.Join(s.dir, "slurm-refuses") }
