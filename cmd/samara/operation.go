@@ -196,7 +196,8 @@ func newClusterStop(a *app) *cobra.Command {
 		Short: "Drain all nodes and shut them down in order",
 		Long: `Drain all nodes, wait for their jobs, and shut them down by their BMCs. A profile
 stops after the nodes that name it in their setting after. A machine that is still
-on after --stage-timeout loses its power. Budgets do not apply.
+on after --stage-timeout loses its power, unless it boots its own disk. Budgets
+do not apply.
 
 Repairs and ordered power-ons are aborted, and other operations are paused. The
 controllers stay on, and remember for "samara cluster start" which nodes ran. No

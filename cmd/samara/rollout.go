@@ -181,8 +181,9 @@ func newNodeHold(a *app, hold bool) *cobra.Command {
 		cmd, done = &cobra.Command{Use: "hold NODES", Short: "Keep changes of the configuration from nodes until a rollout",
 			Long: `Keep nodes at the present configuration, even if they reboot: their files,
 kernel arguments, init and health checks. A rollout gives them later changes in
-waves. Images and secrets are not held back. The hold of a node ends if its MAC
-or IP address changes.`,
+waves. Images, secrets and the setting local_boot are not held back, and nodes
+with that setting are left out. The hold of a node ends if its MAC or IP address
+changes.`,
 			Example: `  samara node hold @all
   samara apply -f site.yaml
   samara rollout start --revision latest @all`}, "held"

@@ -220,6 +220,8 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	out.gauge("samara_nodes_unknown", "Nodes that this controller cannot see, because it is cut off.",
 		float64(st.Labels[nodestate.LabelUnknown]))
 	out.gauge("samara_nodes_maintenance", "Nodes in maintenance.", float64(st.Labels[nodestate.LabelMaintenance]))
+	out.gauge("samara_nodes_unready", "Nodes that boot their own disks, and whose ready port does not answer.",
+		float64(st.Labels[nodestate.LabelUnready]))
 	out.gauge("samara_nodes_probes_blocked", "Running nodes that do not answer probes, as behind a firewall.",
 		float64(len(st.ProbesBlocked)))
 	out.gauge("samara_nodes_flapping", "Nodes that keep rebooting without an order.", float64(len(st.Flapping)))

@@ -164,6 +164,9 @@ func (h RolloutHandler) planRollout(
 
 func (h RolloutHandler) holdNodes(ctx context.Context, r *Request, q HoldRequest) (fleet.HoldNodes, error) {
 	names, err := r.selectNodes(q.Select)
+	if err == nil && q.Hold { // no rollout would end their holds
+		names, err = rollout.WithoutLocalBoot(r.State, names)
+	}
 	c := fleet.HoldNodes{Names: names, Hold: q.Hold}
 	if err == nil {
 		_, err = h.Changer.Change(ctx, r, c)

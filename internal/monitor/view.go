@@ -248,5 +248,20 @@ func (v *View) Checker() precheck.Checker {
 		Running:   v.Running,
 		RanLast:   v.problems.RanLast,
 		Addresses: func() map[string]fleet.Addresses { return read(v.from.Addresses) },
+
+		Unreachable: v.unreachableControllers,
 	}
+}
+
+func (v *View) unreachableControllers() (ids []string) {
+	if v.from.Controllers == nil {
+		return nil
+	}
+	_, all := v.from.Controllers()
+	for _, c := range all {
+		if !c.Alive {
+			ids = append(ids, c.ID)
+		}
+	}
+	return ids
 }

@@ -102,6 +102,9 @@ func (r *Renderer) Check(node string, only []string) ([]*Failure, error) {
 
 // check is Check for one image version.
 func (r *Renderer) check(n fleet.Node, of *root, only []string) (_ []*Failure, err error) {
+	if n.BootsLocally() { // it gets no files
+		return nil, nil
+	}
 	node := n.Name
 	of.checking = true
 	var failures []*Failure

@@ -24,6 +24,14 @@ func (c Checker) checkRules(_ context.Context, change rules.Change) ([]string, e
 	return rules.Check(change)
 }
 
+func (c Checker) warnOfLocalBoots(_ context.Context, change rules.Change) ([]string, error) {
+	unreachable := func() []string { return nil }
+	if c.Unreachable != nil {
+		unreachable = sync.OnceValue(c.Unreachable)
+	}
+	return rules.LocalBootWarnings(change, unreachable), nil
+}
+
 func (c Checker) checkBMCs(_ context.Context, change rules.Change) ([]string, error) {
 	return rules.BMCWarnings(change, c.ReadsSecrets), nil
 }

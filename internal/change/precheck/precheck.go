@@ -35,6 +35,8 @@ type Checker struct {
 	RanLast func(node string) bool
 	// Addresses returns the further addresses of controllers, by their ids. If it is nil, none are known.
 	Addresses func() map[string]fleet.Addresses
+	// Unreachable returns the ids of the controllers that do not answer. If it is nil, all do.
+	Unreachable func() []string
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry.
 	CheckFormat func(context.Context, fleet.Entry) error
 
@@ -68,6 +70,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 		c.warnOfNetworks,
 		ifNodesChange(checkMachines(e.At)),
 		ifNodesChange(warnOfConsoles),
+		ifNodesChange(c.warnOfLocalBoots),
 		ifNodesChange(c.checkSecureBoot),
 		ifNodesChange(c.checkDisks),
 		ifNodesChange(warnOfRollouts),

@@ -91,7 +91,7 @@ func BurnIns(state fleet.State, nodes []string, latest map[string]fleet.Boot, no
 		if b := latest[n.Name]; nodestate.IsAlive(b, now) {
 			view.Running = b.Health.BurnIn.Running
 		}
-		if len(n.BurnIn)+len(view.BurnIns) > 0 {
+		if len(n.BurnIn)+len(view.BurnIns) > 0 && !n.BootsLocally() {
 			views = append(views, view)
 		}
 	}

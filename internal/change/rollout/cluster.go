@@ -38,7 +38,7 @@ func clusterStopKind() Kind {
 		},
 		omit: func(c Cluster, n fleet.Node) string {
 			if n.BootsLocally() {
-				return reasonIf(!hasBMC(n), bootsOwnDisk+" and without a BMC, so shut them down yourself")
+				return reasonIf(!hasBMC(n), bootsOwnDisk+" and without a BMC; shut them down first, since nothing waits for them")
 			}
 			return reasonIf(!hasBMC(n) && !nodestate.IsAlive(c.Latest[n.Name], c.Now), "not running, and without a BMC")
 		},

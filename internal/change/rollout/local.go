@@ -25,6 +25,16 @@ func (c Cluster) bootsLocally(node string) bool {
 	return n.BootsLocally()
 }
 
+// WithoutLocalBoot returns those of some selected nodes that do not boot their own disks, or an error if all of them do.
+func WithoutLocalBoot(state fleet.State, nodes []string) ([]string, error) {
+	rest := slices.DeleteFunc(slices.Clone(nodes), Cluster{State: state}.bootsLocally)
+	if len(rest) == 0 && len(nodes) > 0 {
+		return nil, fmt.Errorf("%w selection: all its nodes boot their own disks (%s), so rollouts leave them alone; "+
+			"to boot an image there: samara node set NODES --local-boot=false", fleet.ErrInvalid, fleet.FoldNames(nodes))
+	}
+	return rest, nil
+}
+
 // drainCommand returns the drain command of a resolved node, unless it has no agent that could ever run that.
 func (c Cluster) drainCommand(n fleet.Node) string {
 	return reasonIf(!n.BootsLocally() || nodestate.HasAgent(c.Latest[n.Name], c.Now), n.Drain)
@@ -38,10 +48,17 @@ func whyUnready(n fleet.Node) string {
 	return fmt.Sprintf("TCP port %d does not answer", n.ReadyPort)
 }
 
-// warnOfLocalStarts returns a warning about those of some nodes that the start of the cluster will switch on, although
-// they may be off now.
-func (c Cluster) warnOfLocalStarts(nodes []string) []string {
-	return warnOf(nodes, func(node string) bool { return c.Latest[node].Node == "" && c.bootsLocally(node) },
+// warnOfLocalBoots returns where a plan does not do to some nodes what its stages say.
+func (c Cluster) warnOfLocalBoots(plan fleet.Rollout, nodes []string) (warnings []string) {
+	local := filter(nodes, c.bootsLocally)
+	if slices.Contains(plan.Stages, fleet.StageShutdown) {
+		warnings = lineAbout(local, bootsOwnDisk+", so their power is not cut after the timeout")
+	}
+	if slices.Contains(plan.Stages, fleet.StageReboot) {
+		warnings = lineAbout(local, bootsOwnDisk+", so they are only switched on, and not rebooted")
+	}
+	isUnknown := func(node string) bool { return KindOf(plan).stopsCluster && c.Latest[node].Node == "" }
+	return append(warnings, warnOf(local, isUnknown,
 		"no ready_port shows that they run, and samara cluster start will switch them on in any case; "+
-			"to keep them off: samara maintenance start NODES -m REASON")
+			"to keep them off: samara maintenance start NODES -m REASON")...)
 }

@@ -287,6 +287,7 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 		"if they are only cut off from the network, their jobs may be lost"+
 		reasonIf(boots(plan), "; if they are off, this switches them on"))...)
 	warnings = append(warnings, lineAbout(unreachable, "no BMC address, so they cannot be switched")...)
+	warnings = append(warnings, c.warnOfLocalBoots(plan, nodes)...)
 	if slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool { return s.Stops() || s.Restarts() }) {
 		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
 	}
@@ -295,8 +296,6 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 		warnings = append(warnings, kind.warn(c, nodes)...)
 	}
 	switch _, endsStop := c.EndOfStop(plan); {
-	case kind.stopsCluster:
-		warnings = append(warnings, c.warnOfLocalStarts(nodes)...)
 	case kind.IsClusterWide:
 	case kind.alwaysDrains || stops(plan):
 		warnings = append(warnings, c.warnOfOverruled(nodes)...)

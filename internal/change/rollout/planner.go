@@ -247,20 +247,14 @@ func (p *planner) setTarget(q RolloutRequest) (name string, err error) {
 // choose returns the nodes of a selection that lack the target, by name.
 func (p *planner) choose(text string) ([]string, error) {
 	names, err := p.existing(p.selectNodes(text))
+	if err == nil {
+		names, err = WithoutLocalBoot(p.State, names)
+	}
 	if err != nil {
 		return nil, err
 	}
-	local := filter(names, p.bootsLocally)
-	if len(local) > 0 && len(local) == len(names) {
-		return nil, fmt.Errorf("%w selection: all its nodes boot their own disks (%s), so rollouts leave them alone; "+
-			"to boot an image there: samara node set NODES --local-boot=false", fleet.ErrInvalid, fleet.FoldNames(local))
-	}
-	isLocal := setOf(local)
 	next, _ := nodestate.NextImages(p.State, nodestate.Resolve(p.State, names), p.Ran)
 	return slices.DeleteFunc(names, func(name string) bool {
-		if isLocal[name] {
-			return true
-		}
 		if p.target.Config != 0 {
 			return p.has(name) == p.target && !p.needsReboot(name)
 		}

@@ -75,8 +75,9 @@ func uncheckedNodes(s fleet.State, profile string) (names []string) {
 	return names
 }
 
-// localBootWarnings returns what a change of local_boot or ready_port means for nodes.
-func localBootWarnings(c Change) []string {
+// LocalBootWarnings returns what a change of local_boot or ready_port means for nodes. unreachable returns the
+// controllers that may not get the change.
+func LocalBootWarnings(c Change, unreachable func() []string) []string {
 	nodes, before := map[string][]string{}, c.Before.Resolver()
 	for n := range nodestate.Resolve(c.After, c.Nodes) {
 		was, _ := before(n.Name)
@@ -87,6 +88,12 @@ func localBootWarnings(c Change) []string {
 		}
 		add(n.BootsLocally() && !was.BootsLocally(), "the next boot is from the local disk, which must be in the "+
 			"firmware's boot order; no image, overlay, check or disk setting applies then")
+		if n.BootsLocally() && !was.BootsLocally() && was.Name != "" && len(unreachable()) > 0 {
+			add(true, "a controller that is cut off would still boot the image and apply the disk settings; "+
+				"do not reboot until these are back or off: "+strings.Join(unreachable(), ", "))
+		}
+		add(lacksMAC(n) && !lacksMAC(was), "without a MAC address, discovery may take the machine for a new node and "+
+			"boot an image there; set --mac, or take the network out of its boot order")
 		add(was.BootsLocally() && !n.BootsLocally(), "the next boot is from the network, and not from the local disk; "+
 			"disk settings apply then; see samara node disks NODES")
 		add(isIdlePort(n) && !isIdlePort(was) && !was.BootsLocally(), "ready_port has no effect without local_boot")
@@ -94,6 +101,11 @@ func localBootWarnings(c Change) []string {
 			"a node that boots its own disk")
 	}
 	return nodeWarnings(nodes)
+}
+
+func lacksMAC(n fleet.Node) bool {
+	hasMAC := func(i fleet.Interface) bool { return i.MAC != fleet.MAC{} }
+	return n.BootsLocally() && !slices.ContainsFunc(n.Interfaces, hasMAC)
 }
 
 func isIdlePort(n fleet.Node) bool { return n.ReadyPort != 0 && !n.BootsLocally() }

@@ -43,8 +43,12 @@ func TestRulesForMachinesThatBootTheirOwnDisks(t *testing.T) {
 		"it waits itself":    {[]fleet.Edit{profile("compute", waits)}, node("c1", "compute", unchecked), fromDisk},
 		"an import has that": {[]fleet.Edit{profile("compute", waits)}, imported, "--ready-port"},
 		"that was stored": {
-			[]fleet.Edit{profile("compute", waits), imported}, node("s1", "storage", fleet.Settings{LocalBoot: new(true), Rack: "a"}),
-			"[]",
+			[]fleet.Edit{profile("compute", waits), imported},
+			node("s1", "storage", fleet.Settings{LocalBoot: new(true), Rack: "a"}), "[]",
+		},
+		"it has no MAC address": {nil, node("s1", "storage", checked), "discovery may take the machine"},
+		"a controller is cut off": {
+			[]fleet.Edit{node("s1", "storage", plain)}, node("s1", "storage", checked), "back or off: head3",
 		},
 		"it has a scheduler": {
 			[]fleet.Edit{profile("compute", fleet.Settings{Scheduler: fleet.SchedulerSlurm})}, node("c1", "compute", unchecked),
@@ -56,7 +60,9 @@ func TestRulesForMachinesThatBootTheirOwnDisks(t *testing.T) {
 		"a port alone":     {nil, node("s1", "storage", fleet.Settings{ReadyPort: 22}), "no effect without local_boot"},
 		"the setting ends": {[]fleet.Edit{imported}, node("s1", "storage", plain), "disk settings apply then"},
 	} {
-		commands := []fleet.Command{fleet.SetFormat{Format: fleet.Format}, profile("storage", plain), profile("compute", plain)}
+		commands := []fleet.Command{
+			fleet.SetFormat{Format: fleet.Format}, profile("storage", plain), profile("compute", plain),
+		}
 		for _, e := range c.before {
 			commands = append(commands, e)
 		}
@@ -65,7 +71,7 @@ func TestRulesForMachinesThatBootTheirOwnDisks(t *testing.T) {
 			t.Fatal(err)
 		}
 		warnings, err := Check(change)
-		got := fmt.Sprint(warnings)
+		got := fmt.Sprint(append(warnings, LocalBootWarnings(change, func() []string { return []string{"head3"} })...))
 		if refusal, ok := errors.AsType[*fleet.Refusal](err); ok {
 			got = "refused: " + refusal.Field
 		}

@@ -241,7 +241,7 @@ func Check(c Change) (warnings []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	warnings = slices.Concat(warnings, names, ports, localBootWarnings(c))
+	warnings = slices.Concat(warnings, names, ports)
 	for _, v := range violations(c.After, nodestate.Resolve(c.After, c.Nodes), withNames) {
 		switch {
 		case stored()[v.value()]:

@@ -177,11 +177,15 @@ func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, pr
 	defer conn.Close()
 	job.ID = rand.Text()
 	waiting := map[string]*inspectedNode{}
-	before := i.latest()
+	before, resolve := i.latest(), i.State().Resolver()
 	for _, node := range nodes {
-		if boot := before[node]; boot.Reached(fleet.PhaseSwitched) && !boot.IsSilent(time.Now()) {
+		n, _ := resolve(node)
+		switch boot := before[node]; {
+		case boot.Reached(fleet.PhaseSwitched) && !boot.IsSilent(time.Now()) && !boot.Local:
 			waiting[node] = &inspectedNode{name: node, seen: boot.LastSeen}
-		} else {
+		case n.BootsLocally():
+			job.failures = append(job.failures, api.RefreshFailure{Node: node, Reason: "it " + fleet.ErrLocalBoot.Error()})
+		default:
 			job.failures = append(job.failures, api.RefreshFailure{Node: node, Reason: job.off})
 		}
 	}

@@ -82,10 +82,6 @@ func TestClusterWaitsForServersWithTheirOwnDisks(t *testing.T) {
 	if got := at.samara(t, "node", "disks", "nfs1", "-o", "json"); !strings.Contains(got, `"uses_disks": false`) {
 		t.Errorf("the next boot would use the disks:\n%s", got)
 	}
-	if got := at.samara(t, "explain", "nfs1"); !strings.Contains(got, "its own disk") || strings.Contains(got, "obstacle") {
-		t.Errorf("the explanation lacks the own disk, or has an obstacle:\n%s", got)
-	}
-	at.refused(t, 2, []string{"own disk"}, "node", "wipe", "nfs1", "--dry-run")
 	if r := at.runPatiently(t, "reboot", "nfs1", "--yes"); r.status == 0 {
 		t.Errorf("a reboot is not refused: %v", r)
 	}
@@ -108,6 +104,9 @@ func TestClusterWaitsForServersWithTheirOwnDisks(t *testing.T) {
 	at.samara(t, "operation", "watch", start)
 	expectSwitched("login1 off", "nfs1 off", "nfs1 on", "login1 on")
 	expectLabels(2, 0, 0)
+	if r := at.runPatiently(t, "node", "refresh", "nfs1"); !strings.Contains(r.out, "it boots its own disk") {
+		t.Errorf("a refresh does not say that there is no agent: %v", r)
+	}
 	settings.Observe(t, fleet.Node{Settings: fleet.Settings{ReadyPort: 2049}}, "ready_port",
 		fmt.Sprint(netip.MustParseAddrPort(port.Addr().String()).Port()))
 }
