@@ -188,7 +188,13 @@ func (r *Reconciler) reconcile(
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(drains)) {
-		err = errors.Join(err, s.Drain(ctx, drains[reason], reason))
+		failed := s.Drain(ctx, drains[reason], reason)
+		err = errors.Join(err, failed)
+		for _, name := range drains[reason] { // in case the scheduler does not answer in the next round
+			n := seen[name]
+			n.Drained = n.Drained || failed == nil
+			seen[name] = n
+		}
 	}
 	if len(returns) > 0 {
 		err = errors.Join(err, s.Return(ctx, returns))

@@ -335,3 +335,13 @@ func TestStatusSaysWhatKeepsNodesFromBeingDrained(t *testing.T) {
 	after("one failure", idleInterval, slurm(Status{Unknown: "n2"}))
 	after("two failures", busyInterval, slurm(Status{Unknown: "n2", Failure: "EOF", Drained: "n1"}))
 }
+
+func TestDrainCountsAlthoughTheSchedulerFailsRightAfterIt(t *testing.T) {
+	l := newReconcileLab(t, Node{})
+	l.expect("in its first round", time.Second, "operation fix")
+	l.err = io.EOF
+	l.expect("without an answer", time.Minute, "operation fix")
+	if got, want := l.View().Statuses[fleet.SchedulerSlurm], (Status{Failure: "EOF", Drained: "n1"}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
