@@ -42,7 +42,7 @@ type mountRetry struct {
 	wasMounted bool        // so if it is missing, somebody has unmounted it
 	wasMissing bool        // since it was last mounted
 	attempts   int         // since it was last mounted
-	due        time.Time   // of the next attempt; zero if none is planned
+	due        time.Time   // when to try next; zero if none is planned
 	failed     []string    // its units that have failed since it was last mounted
 	running    atomic.Bool // mount(8) has not ended
 }

@@ -85,7 +85,7 @@ func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string
 		layout := n.DiskLayout()
 		if state.HeldAt(name) != 0 {
 			held, _ := state.For(name).Resolve(name) // only nodes that existed are held
-			held.LocalBoot = n.LocalBoot             // which no hold keeps
+			held.LocalBoot = n.LocalBoot             // no hold keeps this setting
 			layout = held.DiskLayout()
 		}
 		in := f.inputOf(n, layout)

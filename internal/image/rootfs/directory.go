@@ -37,8 +37,8 @@ type directoryReader struct {
 	inodes map[inode]*File // with several hard links
 
 	skipsMounts bool
-	device      uint64   // of the root
-	mounts      []string // that were skipped
+	device      uint64   // the root is on this device
+	mounts      []string // these were skipped
 }
 
 func (r *directoryReader) readTree(ctx context.Context, dir string) (*Tree, error) {

@@ -16,7 +16,7 @@ import (
 )
 
 // ownSystem makes a disk whose GRUB starts by a BIOS and by UEFI, and then only greets.
-const ownSystem = `cd "$(mktemp -d "$1.XXXX")"
+const ownSystem = `mkdir "$1.grub"; cd "$1.grub"
 printf 'echo the own system has started, and waits\nsleep 100000\n' >grub.cfg
 grub-mkimage -O i386-pc -p / -c grub.cfg -o core.img echo sleep
 grub-mkimage -O x86_64-efi -p / -c grub.cfg -o BOOTX64.EFI echo sleep
