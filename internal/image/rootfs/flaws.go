@@ -40,6 +40,8 @@ func (t *Tree) readSetting(name string) ([]byte, error) { return t.Read(name, Ma
 // template is taken to write what is right for each node, such as its own address.
 var renderedPaths = []string{
 	"etc/containerd", "etc/firewalld", "etc/selinux", "usr/sbin/policy-rc.d",
+	"etc/default/ufw", "etc/iptables", "etc/nftables", "etc/nftables.conf", "etc/nftables.d", "etc/sysconfig/iptables",
+	"etc/sysconfig/nftables.conf", "etc/ufw",
 	// for package userdb
 	"etc/group", "etc/nsswitch.conf", "etc/passwd", "etc/sysusers.d", "etc/userdb", "usr/etc/group",
 	"usr/etc/nsswitch.conf", "usr/etc/passwd", "usr/lib/group", "usr/lib/passwd", "usr/lib/sysusers.d", "usr/lib/userdb",

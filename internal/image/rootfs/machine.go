@@ -194,18 +194,73 @@ func (t *Tree) machineIdentity() []Flaw {
 	return []Flaw{{"all nodes would share keys, names or caches of one machine (" + phrase.List(found, 10) + ")", fix}}
 }
 
-// openFirewall matches the files of firewalld if they may let the port of agents in.
-var openFirewall = regexp.MustCompile(`7602|port="\d+-\d+"|DefaultZone=trusted|target="ACCEPT"`)
+// A firewall is a service that may block the port of agents. Its expressions apply to its files without comments.
+type firewall struct {
+	service string
+	files   []string
+	blocks  *regexp.Regexp // matches if it drops the input that no rule accepts; nil if it always does
+	opens   *regexp.Regexp // matches if it may accept the port: in a range, or for a whole network or interface
+}
 
-// machineFirewall warns of firewalld as the installers of Enterprise Linux and SUSE leave it.
-func (t *Tree) machineFirewall() []Flaw {
-	files := append(t.Glob("etc/firewalld/*/*.xml"), "etc/firewalld/firewalld.conf")
-	isOpen := func(name string) bool { return openFirewall.MatchString(t.text(name)) }
-	if !t.isEnabled("firewalld.service") || slices.ContainsFunc(files, isOpen) {
-		return nil
+var firewalls = []firewall{
+	{
+		"firewalld", []string{"etc/firewalld/*/*.xml", "etc/firewalld/firewalld.conf"}, nil,
+		regexp.MustCompile(`7602|port="\d+-\d+"|DefaultZone=trusted|target="ACCEPT"`),
+	},
+	{"nftables", []string{"etc/nftables.conf", "etc/sysconfig/nftables.conf"}, nftBlocks, nftOpens},
+	{"iptables", []string{"etc/sysconfig/iptables"}, iptablesBlocks, iptablesOpens},
+	{"netfilter-persistent", []string{"etc/iptables/rules.v4"}, iptablesBlocks, iptablesOpens},
+	{
+		"ufw", []string{"etc/default/ufw", "etc/ufw/ufw.conf", "etc/ufw/*.rules"},
+		regexp.MustCompile(`(?m)^ENABLED="?yes`), iptablesOpens,
+	},
+}
+
+// In these expressions, [^l] keeps a rule for the interface lo from counting.
+var (
+	// nftBlocks matches an input chain, up to its policy or to a rule without conditions.
+	nftBlocks = regexp.MustCompile(`hook input([^{}]|\{[^{}]*\})*[;\n]\s*(policy |counter [a-z\d ]*)?(drop|reject)\b`)
+	nftOpens  = regexp.MustCompile(`7602|dport .*\d-\d|(saddr|iif(name)?) "?([^l"\s]\S*|\{.*\}) (counter .*)?accept`)
+	// nftInclude matches the pattern of an include statement.
+	nftInclude = regexp.MustCompile(`(?m)^\s*include\s+"/(.+?)"`)
+
+	iptablesBlocks = regexp.MustCompile(`(?m)^(:INPUT|-P INPUT|-A INPUT -j) (DROP|REJECT)`)
+	iptablesOpens  = regexp.MustCompile(`7602|--dports? \S*\d:\d|(INPUT|input)( -[si] [^l]\S*)+ -j ACCEPT|` +
+		`DEFAULT_INPUT_POLICY="?ACCEPT`)
+)
+
+// machineFirewall warns of each enabled firewall that blocks the port of agents.
+func (t *Tree) machineFirewall() (flaws []Flaw) {
+	for _, f := range firewalls {
+		if !t.isEnabled(f.service + ".service") {
+			continue
+		}
+		rules := t.firewallRules(f.files, map[string]bool{})
+		if (f.blocks == nil || f.blocks.MatchString(rules)) && !f.opens.MatchString(rules) {
+			flaws = append(flaws, Flaw{
+				f.service + " is enabled, and nodes cannot pass the image on to each other until port 7602 is open " +
+					"for TCP and UDP",
+				"open it in the image or an overlay, or run in the image: systemctl disable " + f.service + ".service",
+			})
+		}
 	}
-	return []Flaw{{
-		"firewalld is enabled, and nodes cannot pass the image on to each other until port 7602 is open for TCP and UDP",
-		"open it in the image or an overlay, or run in the image: systemctl disable firewalld.service",
-	}}
+	return flaws
+}
+
+// firewallRules returns the text of the inspected files that match patterns, and of those that they include.
+func (t *Tree) firewallRules(patterns []string, seen map[string]bool) (rules string) {
+	for _, pattern := range patterns {
+		for _, name := range t.Glob(pattern) {
+			if seen[name] || !Inspects("/"+name) {
+				continue
+			}
+			seen[name] = true
+			text := t.text(name)
+			rules += text + "\n"
+			for _, include := range nftInclude.FindAllStringSubmatch(text, -1) {
+				rules += t.firewallRules(include[1:], seen)
+			}
+		}
+	}
+	return rules
 }

@@ -99,3 +99,62 @@ func TestAFirewallWithoutThePortOfAgentsIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherFirewallsAreNamedIfTheyBlockThePortOfAgents(t *testing.T) {
+	type files = map[string]string
+	const (
+		nft, saved, ufw = "etc/nftables.conf", "etc/sysconfig/iptables", "etc/ufw/ufw.conf"
+		sysconfig, v4   = "etc/sysconfig/nftables.conf", "etc/iptables/rules.v4"
+		sample          = "etc/nftables/main.nft"
+		include         = `include "/etc/nftables/*.nft"`
+		reject          = "-A INPUT -j REJECT --reject-with icmp-host-prohibited\n"
+	)
+	input := func(rules string) string {
+		return "table inet t {\nchain i {\ntype filter hook input priority 0;\n" + rules + "\n}\n" +
+			"chain f {\ntype filter hook forward priority 0; policy drop;\n}\n}\n"
+	}
+	for name, c := range map[string]struct {
+		service string
+		files   files
+		want    int
+	}{
+		"no rules":           {"nftables", files{nft: input("")}, 0},
+		"a policy":           {"nftables", files{nft: input("policy drop;\niif \"lo\" accept")}, 1},
+		"a last rule":        {"nftables", files{nft: input("tcp dport { 22, 80 } accept\ncounter drop")}, 1},
+		"some packets":       {"nftables", files{nft: input("ct state invalid drop")}, 0},
+		"the port":           {"nftables", files{nft: input("policy drop;\nth dport 7602 accept")}, 0},
+		"a network":          {"nftables", files{nft: input("policy drop;\nip saddr 10.0.0.0/8 accept")}, 0},
+		"an unused sample":   {"nftables", files{sysconfig: "#" + include, sample: input("reject")}, 0},
+		"a loop of includes": {"nftables", files{sysconfig: include, sample: input("reject") + include}, 1},
+		"saved rules":        {"iptables", files{saved: "-A INPUT -i lo -j ACCEPT\n" + reject}, 1},
+		"an interface":       {"iptables", files{saved: "-A INPUT -i eth0 -j ACCEPT\n" + reject}, 0},
+		"a saved policy":     {"netfilter-persistent", files{v4: ":INPUT DROP [0:0]"}, 1},
+		"only forwarding":    {"netfilter-persistent", files{v4: ":INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]"}, 0},
+		"ufw as installed":   {"ufw", files{ufw: "ENABLED=no"}, 0},
+		"ufw switched on":    {"ufw", files{ufw: "ENABLED=yes"}, 1},
+		"ufw accepts all":    {"ufw", files{ufw: "ENABLED=yes", "etc/default/ufw": `DEFAULT_INPUT_POLICY="ACCEPT"`}, 0},
+		"ufw has the port":   {"ufw", files{ufw: "ENABLED=yes", "etc/ufw/user.rules": "--dport 7602 -j ACCEPT"}, 0},
+	} {
+		unit := c.service + ".service"
+		c.files["usr/lib/systemd/system/"+unit] = "unit"
+		c.files["etc/systemd/system/sysinit.target.wants/"+unit] = "-> /usr/lib/systemd/system/" + unit
+		if got := strings.Join(flawsWith(t, c.files), "\n"); strings.Count(got, "disable "+unit) != c.want {
+			t.Errorf("%s: got %q, want %d warnings", name, got, c.want)
+		}
+	}
+}
+
+func TestADropInOfATargetEnablesAUnit(t *testing.T) {
+	for line, want := range map[string]int{
+		"Wants=a.service firewalld.service": 1, "Requires = firewalld.service": 1,
+		"After=firewalld.service": 0, "#Wants=firewalld.service": 0, "Wants=no-firewalld.service": 0,
+	} {
+		got := flawsWith(t, map[string]string{
+			"usr/lib/systemd/system/firewalld.service":      "unit",
+			"etc/systemd/system/multi-user.target.d/a.conf": "[Unit]\n" + line,
+		})
+		if len(got) != want {
+			t.Errorf("%s: got %q, want %d warnings", line, got, want)
+		}
+	}
+}

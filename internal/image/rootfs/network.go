@@ -3,7 +3,9 @@ package rootfs
 import (
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
+	"strings"
 )
 
 // networkServices returns the units that configure interfaces. Of several in an image, the first is suggested.
@@ -45,12 +47,21 @@ func (t *Tree) startsNetworkService() bool {
 	return slices.ContainsFunc(networkStarters, t.Has) || slices.ContainsFunc(networkServices(), t.isEnabled)
 }
 
-// isEnabled reports whether a target wants a unit that can start.
+var wantedUnits = regexp.MustCompile(`(?m)^\s*(?:Wants|Requires)\s*=(.*)`)
+
+// isEnabled reports whether a target wants a unit that can start, by a link or in a drop-in.
 func (t *Tree) isEnabled(unit string) bool {
-	wanted := slices.ContainsFunc(unitDirs(), func(dir string) bool {
+	if !t.hasUnitFile(unit) || t.isMasked(unit) {
+		return false
+	}
+	hasLink := func(links string) bool { return t.Lookup(path.Join(links, unit)) != nil }
+	namesUnit := func(dropIn string) bool {
+		return slices.ContainsFunc(wantedUnits.FindAllStringSubmatch(t.text(dropIn), -1),
+			func(m []string) bool { return slices.Contains(strings.Fields(m[1]), unit) })
+	}
+	return slices.ContainsFunc(unitDirs(), func(dir string) bool {
 		dir, _ = t.Resolve(dir)
-		return slices.ContainsFunc(append(t.Glob(dir+"/*.target.wants"), t.Glob(dir+"/*.target.requires")...),
-			func(links string) bool { return t.Lookup(path.Join(links, unit)) != nil })
+		return slices.ContainsFunc(append(t.Glob(dir+"/*.target.wants"), t.Glob(dir+"/*.target.requires")...), hasLink) ||
+			slices.ContainsFunc(t.Glob(dir+"/*.target.d/*.conf"), namesUnit)
 	})
-	return wanted && t.hasUnitFile(unit) && !t.isMasked(unit)
 }
