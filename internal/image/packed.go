@@ -122,6 +122,11 @@ func (c packedImage) warnings(ctx context.Context) ([]string, error) {
 		}
 	}
 	w = append(w, siteSecretWarnings(c.tree)...)
+	for _, name := range c.tree.Glob("root/.*history") {
+		if c.tree.Lookup(name).Size > 0 {
+			w = append(w, fmt.Sprintf("/%s may have secrets, and every node can read it: remove it and import again", name))
+		}
+	}
 	w = append(w, signingKeyWarnings(c.fsys)...)
 	if name, f := c.tree.Resolve("etc/machine-id"); f != nil && f.Size > 0 {
 		id, err := c.read(ctx, name, 4<<10)

@@ -19,7 +19,7 @@ type siteSecret struct {
 	overlay string // the shipped overlay that gives it to nodes; "" if the site needs its own
 }
 
-func siteSecrets() []siteSecret {
+func siteSecrets(tree *rootfs.Tree) []siteSecret {
 	return []siteSecret{
 		{files: []string{"etc/munge/munge.key"}, overlay: "munge"},
 		// xCAT's packimage sets root's password, and OpenHPC copies the file of the head node.
@@ -32,19 +32,46 @@ func siteSecrets() []siteSecret {
 		{files: []string{
 			"etc/krb5.keytab", "etc/slurm/*.key", "etc/beegfs/conn*auth*", "etc/ceph/*keyring", "etc/xcat/cfgloc",
 			"etc/xcat/hostkeys/*_key", "etc/xcat/ca/private/*", "etc/pki/entitlement/*-key.pem",
+			"var/spool/jwt_hs256.key", "var/*/slurm*/jwt_hs256.key", "var/*/slurm*/*/jwt_hs256.key",
 		}},
+		{files: []string{"root/.netrc", "home/*/.netrc"}, content: `\bpassword\s`},
+		{files: append(hostKeyFiles(tree),
+			"etc/ssh/*", "etc/ssh/*/*", "etc/pki/tls/private/*", "etc/ssl/private/*", "xcatpost/*", "xcatpost/*/*",
+		), content: `(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----`},
 	}
 }
 
+var hostKeySetting = regexp.MustCompile(`(?mi)^\s*HostKey[\s="]+/([^\s"]+)`)
+
+// hostKeyFiles returns the files that the configuration of sshd names as host keys.
+func hostKeyFiles(tree *rootfs.Tree) (names []string) {
+	for _, config := range append(tree.Glob("etc/ssh/sshd_config.d/*"), "etc/ssh/sshd_config") {
+		text, _ := tree.Read(config, 1<<20) // an image need not have sshd
+		for _, setting := range hostKeySetting.FindAllSubmatch(text, -1) {
+			names = append(names, string(setting[1]))
+		}
+	}
+	return names
+}
+
+// notASiteSecret matches the usual host keys, which have a warning of their own, and the key that Debian's package
+// ssl-cert makes for a certificate that nobody trusts.
+var notASiteSecret = regexp.MustCompile(`^etc/(ssh/ssh_host_.*_key|ssl/private/ssl-cert-snakeoil\.key)$`)
+
 // siteSecretWarnings names the files of siteSecrets that a tree has, and how nodes get them instead.
 func siteSecretWarnings(tree *rootfs.Tree) (warnings []string) {
-	for _, s := range siteSecrets() {
+	named := map[string]bool{}
+	for _, s := range siteSecrets(tree) {
 		hasSecret := regexp.MustCompile(s.content)
 		for _, pattern := range s.files {
 			for _, name := range tree.Glob(pattern) {
+				if named[name] || notASiteSecret.MatchString(name) {
+					continue
+				}
 				if content, _ := tree.Read(name, 16<<20); !hasSecret.Match(content) { // a directory has none
 					continue
 				}
+				named[name] = true
 				how := "an overlay that includes it"
 				if s.overlay != "" {
 					how = "the overlay " + s.overlay
