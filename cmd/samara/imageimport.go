@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/oci"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func newImageImport(a *app) *cobra.Command {
@@ -158,8 +161,27 @@ func (a *app) importImage(cmd *cobra.Command, from, image, message string, o api
 		return v, explainFullDisk(err)
 	}
 	defer func() { err = errors.Join(err, tree.Close()) }()
+	if lines := warewulfExcludes(tree); lines != nil {
+		progress.update(api.Progress{Note: fmt.Sprintf("/etc/warewulf/excludes is not applied, so nodes get %s: "+
+			"to leave these files out, remove them from the source and import again", phrase.List(lines, 5))})
+	}
 	o.Name = name
 	return a.importTree(cmd, tree, image, message, o, progress)
+}
+
+// usualExcludes matches the lines of Warewulf's own images, and what nodes need or never get.
+var usualExcludes = regexp.MustCompile(`^/(boot|usr/share/GeoIP|dev|proc|run|sys|tmp)?(/|\*?$)`)
+
+// warewulfExcludes returns the patterns that a site has added to Warewulf's list in an image, if they match files.
+func warewulfExcludes(tree *rootfs.Tree) (patterns []string) {
+	list, _ := tree.Read("etc/warewulf/excludes", 1<<20) // most images have none
+	for line := range strings.Lines(string(list)) {
+		pattern := path.Join("/", strings.TrimSpace(line))
+		if !usualExcludes.MatchString(pattern) && tree.Glob(pattern[1:]) != nil {
+			patterns = append(patterns, pattern)
+		}
+	}
+	return patterns
 }
 
 // importTree adds a version of an image.
