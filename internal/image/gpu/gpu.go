@@ -195,7 +195,7 @@ func (c *checker) checkNouveau(config kmod.Config) {
 	case blacklisted, slices.ContainsFunc(installs(config, "nouveau"), kmod.Directive.Blocks):
 		c.sound = append(c.sound, "nouveau is blacklisted")
 	default:
-		c.warn(`write "blacklist nouveau" to /etc/modprobe.d/nouveau.conf, `+
+		c.warn(`write "blacklist nouveau" to /etc/modprobe.d/nouveau.conf in the image or an overlay, `+
 			"unless nodes have the kernel argument modprobe.blacklist=nouveau",
 			"nouveau is not blacklisted, and may take the GPUs before the NVIDIA driver does")
 	}
