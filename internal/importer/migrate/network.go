@@ -87,3 +87,12 @@ func (e *Editor) NoteShortened(at Position, field string, was, is fleet.Range) {
 			"a pool cannot include the ends of the subnet, the gateway or a server", was, is))
 	}
 }
+
+// MigrateFrom returns the address of a site's boot server, or the zero value if a controller has taken it over.
+func (e *Editor) MigrateFrom(server netip.Addr) netip.Addr {
+	cluster, _ := e.State.Cluster()
+	if slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == server }) {
+		return netip.Addr{}
+	}
+	return server
+}

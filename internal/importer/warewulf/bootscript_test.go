@@ -55,15 +55,39 @@ func (c nodeCase) run(t *testing.T) {
 
 func TestNodesKeepBootingTheirOwnDisks(t *testing.T) {
 	const (
-		named   = "Booted from their own disks:\n  node n1: local_boot"
-		own     = "ipxe template: own"
-		network = "kernel --name kernel ${base}/kernel || exit\nboot kernel\n"
-		menu    = "choose x && goto ${x}\n:net\n" + network + ":disk\nsanboot --drive 0x80\n"
+		named    = "Booted from their own disks:\n  node n1: local_boot"
+		own      = "ipxe template: own"
+		network  = "kernel --name kernel ${base}/kernel/${mac} || exit\nboot kernel\n"
+		menu     = "choose x && goto ${x}\n:net\n" + network + ":disk\nsanboot --drive 0x80\n"
+		unknown  = "may boot something other than the node's image, so the node gets local_boot"
+		grubMenu = "set default={{ or .Tags.GrubMenuEntry \"net\" }}\nmenuentry a --id disk {\n exit\n}\n" +
+			"menuentry b --id net {\n linux ${uri}&stage=kernel\n}\n"
 	)
+	grub := func(isUsed, text string) map[string]string {
+		return map[string]string{
+			"etc/warewulf/warewulf.conf": "warewulf: {grubboot: " + isUsed + "}", "etc/warewulf/" + grubScript: text,
+		}
+	}
 	script := func(name, text string) map[string]string {
 		return map[string]string{"etc/warewulf/ipxe/" + name + ".ipxe": "#!ipxe\n" + text}
 	}
 	for name, c := range map[string]nodeCase{
+		"a chain": {
+			node: own, files: script("own", "chain http://10.0.0.5/menu\n"), want: "true", report: unknown,
+		},
+		"a chain first": {
+			files: script("default", "chain http://a/b\n"+network), want: "true", report: unknown,
+		},
+		"an installer": {
+			files: script("default", "kernel ${x}/vmlinuz\nboot\n"), want: "true", report: unknown,
+		},
+		"a missing template":     {node: own, want: "true", report: unknown},
+		"the image in a menu":    {node: "tags: {IPXEMenuEntry: net}", files: script("default", menu)},
+		"GRUB exits":             {files: grub("true", "exit\n"), want: "true", report: named},
+		"GRUB is not used":       {files: grub("false", "exit\n")},
+		"GRUB chains":            {files: grub("true", "configfile (http,a)/b\n"), want: "true", report: unknown},
+		"GRUB's default entry":   {files: grub("true", grubMenu)},
+		"another entry of GRUB":  {node: "tags: {GrubMenuEntry: disk}", files: grub("true", grubMenu), want: "true"},
 		"localdisk on the node":  {node: "ipxe template: localdisk", want: "true", report: named},
 		"localdisk in a profile": {profiles: "a: {ipxe template: localdisk}", want: "true", report: named},
 		"the node has another":   {profiles: "a: {ipxe template: localdisk}", node: "ipxe template: default", want: "false"},
@@ -74,11 +98,13 @@ func TestNodesKeepBootingTheirOwnDisks(t *testing.T) {
 		"exit":              {node: own, files: script("own", "echo boot from disk\nexit 1\n"), want: "true"},
 		"a changed default": {files: script("default", "# kernel x\nexit\n"), want: "true", report: named},
 		"exit on an error":  {node: own, files: script("own", network), report: "set the kernel arguments"},
-		"a menu":            {node: own, files: script("own", menu), report: "samara node set NODES --local-boot"},
+		"a menu":            {node: own, files: script("own", menu), want: "true", report: unknown},
 		"an entry of a menu": {
 			node: "tags: {IPXEMenuEntry: disk}", files: script("default", menu), want: "true", report: named,
 		},
-		"iSCSI": {node: own, files: script("own", "sanboot iscsi:10.0.0.5::::iqn.x\n"), report: "Not possible"},
+		"iSCSI": {
+			node: own, files: script("own", "sanboot iscsi:10.0.0.5::::iqn.x\n"), want: "true", report: "Not possible",
+		},
 	} {
 		c.field = migrate.LocalBoot
 		t.Run(name, c.run)
@@ -99,6 +125,12 @@ func TestNodesKeepWhatTheyTookFromTheServer(t *testing.T) {
 		"an empty tag": {
 			profiles: lists + ", b: {tags: {localtime: UTC}}", node: `tags: {localtime: ""}`, files: tokyo,
 			field: zone, want: "Asia/Tokyo",
+		},
+		"a zone without its overlay": {
+			node: "tags: {localtime: UTC}", report: "NODES --remove-runtime-overlay localtime",
+		},
+		"servers without their overlay": {
+			profiles: "a: {tags: {ntp_servers: 10.0.0.7}}", report: "chrony --remove-runtime-overlay systemd.timesyncd",
 		},
 		"an unknown time zone": {profiles: lists, field: zone, report: "set their tag localtime"},
 		"the time server":      {profiles: lists, field: server, want: "10.0.0.9", report: "ntp_server=10.0.0.9"},
@@ -123,5 +155,17 @@ func TestBootingOverInfiniBandIsReported(t *testing.T) {
 		"beside Ethernet": `i: {type: InfiniBand, ipaddr: 10.0.0.1}, ` + ethernet,
 	} {
 		t.Run(name, nodeCase{node: "network devices: {" + devices + "}", report: "n1: interface i is InfiniBand"}.run)
+	}
+}
+
+func TestUnitsThatNeedWarewulfsClientAreReported(t *testing.T) {
+	const image, overlay = "var/lib/warewulf/chroots/os/rootfs/", "var/lib/warewulf/overlays/site/rootfs/"
+	for file, key := range map[string]string{
+		overlay + "etc/systemd/system/a.service.d/b.conf": "Requires",
+		image + "etc/systemd/system/a.service":            "BindsTo",
+		image + "usr/lib/systemd/system/a.service":        "Requisite",
+	} {
+		files := map[string]string{file: "[Unit]\n" + key + "=b.service wwclient.service\n"}
+		t.Run(key, nodeCase{node: "image name: os", files: files, report: file + ": the unit will not start"}.run)
 	}
 }

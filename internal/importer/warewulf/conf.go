@@ -145,6 +145,7 @@ func (warewulfConf) dropped() map[string]string {
 
 type serviceConf struct {
 	DataStore value `former:"datastore"`
+	GrubBoot  value `yaml:"grubboot"`
 }
 
 func (serviceConf) dropped() map[string]string {

@@ -2,12 +2,16 @@ package warewulf
 
 import (
 	"fmt"
+	"io/fs"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 // networkDirs are the default overlays for network services, by the directories that those services read.
@@ -26,6 +30,7 @@ func (s *Site) noteConflicts() {
 		renamesNodes = renamesNodes || oldName != name && !keepsName
 	}
 	for _, o := range s.Overlays {
+		s.noteUnits(rootDir(overlaydir.Root(o.Path)))
 		var texts []string
 		for _, file := range o.files {
 			made := strings.TrimSuffix(file, fleet.TemplateSuffix)
@@ -45,6 +50,22 @@ func (s *Site) noteConflicts() {
 		slices.Sort(texts)
 		for _, text := range slices.Compact(texts) {
 			s.report.Add(migrate.Changed, o.Path, 0, fleet.Ref{}, "", text)
+		}
+	}
+}
+
+// needsClient matches the dependencies with which a unit of systemd does not start if wwclient is missing.
+var needsClient = regexp.MustCompile(`(?m)^[ \t]*(Requires|Requisite|BindsTo)[ \t]*=.*\bwwclient\.service`)
+
+// noteUnits notes the units and drop-ins of an image or overlay that need Warewulf's client.
+func (s *Site) noteUnits(root rootDir) {
+	for _, pattern := range []string{"etc/systemd/system/*", "etc/systemd/system/*.d/*", "usr/lib/systemd/system/*"} {
+		files, _ := fs.Glob(rootpath.FS(root), pattern) // the patterns are valid
+		for _, file := range files {
+			if needsClient.MatchString(root.readText("/" + file)) {
+				s.report.Add(migrate.NotTaken, root.path("/"+file), 0, fleet.Ref{}, "", "the unit will not start, "+
+					"because it requires wwclient.service, which nodes do not have here; remove that dependency")
+			}
 		}
 	}
 }

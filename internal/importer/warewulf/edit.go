@@ -80,6 +80,7 @@ func (s *Site) newEditor(now fleet.State, edited migrate.Edited) *editor {
 	e.describeServer()
 	e.PutProfiles() // with the lists that were moved since
 	for _, f := range s.fallbacks() {
+		e.noteDormantTags(f)
 		e.keepFallback(f)
 	}
 	for _, n := range e.Nodes {

@@ -21,7 +21,7 @@ func (s *Site) excludesOf(rootfs string) *migrate.Excludes {
 		return nil
 	}
 	var patterns []string
-	for line := range strings.SplitSeq(s.readText(name), "\n") {
+	for line := range strings.SplitSeq(s.root.readText(name), "\n") {
 		if s.release == 44 { // in which a slash at the end matches nothing
 			patterns = append(patterns, strings.TrimPrefix(strings.TrimLeft(line, "/"), "./"))
 		} else {

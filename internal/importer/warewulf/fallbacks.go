@@ -16,6 +16,7 @@ type fallback struct {
 	tags    []string // the import sets the first, unless a node has any of them
 	value   string   // "" if the files do not have it
 	what    string
+	readers []string // the default overlays of Samara that act on the tags
 }
 
 // fallbacks returns those of all overlays that come with Warewulf. The others take from the server only files, which
@@ -29,8 +30,11 @@ func (s *Site) fallbacks() []fallback {
 		address = s.Server.String()
 	}
 	return []fallback{
-		{"localtime", []string{"localtime"}, zone, "the old server's time zone"},
-		{"chrony", []string{"ntp_server", "ntp_servers"}, address, "the old server as their time server"},
+		{"localtime", []string{"localtime"}, zone, "the old server's time zone", []string{"localtime"}},
+		{
+			"chrony", []string{"ntp_server", "ntp_servers"}, address, "the old server as their time server",
+			[]string{"chrony", "systemd.timesyncd"},
+		},
 	}
 }
 
@@ -60,5 +64,23 @@ func (e *editor) keepFallback(f fallback) {
 			o = listed[f.overlay]
 		}
 		e.set(o, setting{"tags.*", value{text: f.value}}, f.tags[0])
+	}
+}
+
+// noteDormantTags notes the nodes that have a tag of a fallback without its overlay, which is a default one here.
+func (e *editor) noteDormantTags(f fallback) {
+	const flag = " --remove-runtime-overlay "
+	for oldName, from := range e.conf.Nodes {
+		o := fleet.Object{Node: e.Nodes[e.newNames[fleet.ObjectNode][oldName]]}
+		listed := e.listedOverlays(o.Node)
+		acts := slices.DeleteFunc(slices.Clone(f.readers), func(name string) bool {
+			return listed["~"+name] != (fleet.Object{})
+		})
+		at := slices.IndexFunc(f.tags, func(tag string) bool { return e.tagOf(from, tag) != "" })
+		if at >= 0 && len(acts) > 0 && listed[f.overlay] == (fleet.Object{}) {
+			e.Add(migrate.Changed, e.nodesFile, 0, o.Ref(), "tags."+f.tags[at], "default overlays of Samara that "+
+				"their lists lack apply this tag; to switch these off: "+
+				"samara node set NODES"+flag+strings.Join(acts, flag))
+		}
 	}
 }

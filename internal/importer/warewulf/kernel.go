@@ -53,7 +53,7 @@ func (e *editor) importedKernel(of fleet.Ref, name value) string {
 	release := ""
 	for _, dir := range e.provisionDirs() {
 		if release == "" {
-			release = strings.TrimSpace(e.readText(path.Join(dir, "kernel", name.text, "version")))
+			release = strings.TrimSpace(e.root.readText(path.Join(dir, "kernel", name.text, "version")))
 		}
 	}
 	if !kernelRelease.MatchString(release) {

@@ -77,9 +77,7 @@ func (e *editor) addBootNetwork(from serverNetwork, boots bool) {
 				e.Add(migrate.NotTaken, e.serverFile, from.line, fleet.Ref{}, from.maskKey,
 					fmt.Sprintf("the server's network is %s; network %s stays %s", from.subnet, n.Name, n.Subnet))
 			}
-			cluster, _ := e.State.Cluster()
-			isOldServer := func(c fleet.Controller) bool { return c.Address == from.address }
-			isReplaced := slices.ContainsFunc(cluster.Controllers, isOldServer)
+			isReplaced := e.MigrateFrom(from.address) != from.address
 			if e.IsFirst && boots && !isReplaced && n.DHCP != fleet.DHCPOff && !n.MigrateFrom.IsValid() {
 				e.Add(migrate.NotTaken, "", 0, fleet.Ref{}, "", fmt.Sprintf(
 					"two servers would answer the nodes; if %s still boots them: samara network set %s --migrate-from %s",
@@ -90,7 +88,7 @@ func (e *editor) addBootNetwork(from serverNetwork, boots bool) {
 	}
 	n := fleet.Network{Name: from.name, Subnet: from.subnet, DHCP: fleet.DHCPOff}
 	if boots {
-		n.DHCP, n.MigrateFrom = fleet.DHCPFull, from.address
+		n.DHCP, n.MigrateFrom = fleet.DHCPFull, e.MigrateFrom(from.address)
 		if !from.servesDHCP() {
 			n.DHCP = fleet.DHCPProxy
 		}

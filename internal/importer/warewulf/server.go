@@ -63,11 +63,11 @@ func (s *Site) WithLinks(links map[string]string) *Site {
 }
 
 // readText returns a small file of the server, or "" if it cannot be read.
-func (s *Site) readText(name string) string {
-	if info, err := os.Stat(s.root.path(name)); err != nil || !info.Mode().IsRegular() {
+func (d rootDir) readText(name string) string {
+	if info, err := os.Stat(d.path(name)); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
-	text, _ := textfile.Load(s.root.path(name), config.MaxSize)
+	text, _ := textfile.Load(d.path(name), config.MaxSize)
 	return text.Content
 }
 
@@ -76,7 +76,7 @@ func (s *Site) hostNames() []string {
 	var names []string
 	if s.hasDisk() {
 		for _, file := range []string{"/etc/hostname", "/etc/hosts"} {
-			for line := range strings.Lines(s.readText(file)) {
+			for line := range strings.Lines(s.root.readText(file)) {
 				line, _, _ = strings.Cut(line, "#")
 				if fields := strings.Fields(line); len(fields) == 1 && file == "/etc/hostname" {
 					names = append(names, fields[0])

@@ -87,7 +87,7 @@ func (s *Site) hasDnsmasqForIPv6() bool {
 	if !strings.Contains(s.server.DHCP.SystemdName.text, "dnsmasq") {
 		return false
 	}
-	if written := s.readText("/etc/dnsmasq.d/ww4-hosts.conf"); written != "" && s.hasDisk() {
+	if written := s.root.readText("/etc/dnsmasq.d/ww4-hosts.conf"); written != "" && s.hasDisk() {
 		return strings.Contains(written, "\nenable-ra")
 	}
 	return s.release >= 46

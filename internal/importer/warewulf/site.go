@@ -129,6 +129,7 @@ func (s *Site) findImages() {
 		if rootfs := path.Join(chroots, oldName, "rootfs"); chroots != "" && s.root.has(rootfs) {
 			image.Path, image.Excludes = s.use(rootfs), s.excludesOf(rootfs)
 			s.noteEngines(image)
+			s.noteUnits(rootDir(image.Path))
 		}
 		s.Images = append(s.Images, image)
 	}
@@ -188,12 +189,17 @@ func (s *Site) noteFiles() {
 			s.report.Add(migrate.NotTaken, s.root.path(name), 0, fleet.Ref{}, "", text)
 		}
 	}
-	const scripts = "Samara writes boot scripts itself; if these were changed, set the kernel arguments that they add"
 	note(s.confDir+"/auth.conf", "users of Warewulf's API; samara user add USER")
 	note(s.confDir+"/keys", "SSH host keys that all nodes share; here each node has its own")
 	note(s.confDir+"/tls", "the certificate of Warewulf's server; controllers have their own")
-	note(s.confDir+"/ipxe", scripts)
-	note(s.confDir+"/grub", scripts)
+	for _, dir := range []string{s.confDir + "/ipxe", s.confDir + "/grub"} {
+		for _, file := range s.useStockFiles(dir) {
+			note(file, "Samara writes boot scripts itself; set the kernel arguments that this one adds")
+		}
+	}
+	if dir := s.packagedDir(); dir != "" {
+		s.useStockFiles(path.Dir(dir) + "/bmc")
+	}
 	if files := s.root.first(s.dataDirs("wwfilesdir", "files")...); files != "" && len(s.root.list(files)) > 0 {
 		note(files, "files that nodes download from Warewulf's server; put them into an overlay or on a web server")
 	}

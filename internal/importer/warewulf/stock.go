@@ -55,8 +55,24 @@ func isStockFile(name, onNode string, e fs.DirEntry) (bool, error) {
 	default:
 		return false, nil
 	}
+	return isStockContent(string(content)) || len(content) == 0 && stock()["empty "+onNode], err
+}
+
+func isStockContent(content string) bool {
 	id := sha1.Sum(fmt.Appendf(nil, "blob %d\x00%s", len(content), content))
-	return stock()[fmt.Sprintf("%x", id[:8])] || len(content) == 0 && stock()["empty "+onNode], err
+	return stock()[fmt.Sprintf("%x", id[:8])]
+}
+
+// useStockFiles records the files in a directory of the server that come with Warewulf, and returns the others.
+func (s *Site) useStockFiles(dir string) (others []string) {
+	for _, name := range s.root.list(dir) {
+		if file := path.Join(dir, name); isStockContent(s.root.readText(file)) {
+			s.use(file)
+		} else {
+			others = append(others, file)
+		}
+	}
+	return others
 }
 
 // stockPatterns match the files that Warewulf's own templates name, one for each device or filesystem.

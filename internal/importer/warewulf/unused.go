@@ -44,9 +44,13 @@ func (s *Site) Unused(known []string) (findings []migrate.Finding) {
 			dirs = orderedset.Add(dirs, s.root.path(dir))
 		}
 	}
+	if dir := s.packagedDir(); dir != "" {
+		dirs = orderedset.Add(dirs, s.root.path(path.Dir(dir)))
+	}
 	for _, image := range s.Images {
 		if image.Path != "" {
-			dirs = append(dirs, ImageFile(image, "/etc/warewulf"))
+			dirs = append(dirs, ImageFile(image, "/etc/warewulf"), // and the scripts that wwinit runs:
+				ImageFile(image, "/warewulf/init.d"), ImageFile(image, "/warewulf/wwinit.d"))
 		}
 	}
 	known = slices.Concat(known, s.used)
