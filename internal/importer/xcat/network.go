@@ -96,7 +96,7 @@ func (e *editor) addNetworks(nodes []*view) {
 		server = cmp.Or(e.resolve(from.attrs["dhcpserver"].text), master, server, e.master)
 		boots = boots || len(nodes) == 0 && from.subnet.Contains(e.master)
 		if boots && hasFamily(n, server) {
-			n.DHCP, n.MigrateFrom = fleet.DHCPFull, server
+			n.DHCP, n.MigrateFrom = fleet.DHCPFull, e.MigrateFrom(server)
 			e.take(from.object, "dhcpserver")
 			e.take(from.object, "tftpserver")
 		}
@@ -106,15 +106,24 @@ func (e *editor) addNetworks(nodes []*view) {
 			e.take(from.object, "ntpservers") // which nodes get
 		}
 		e.noteRestAsOne(from.object, "network "+from.name, "Samara has no such settings")
-		all := slices.Collect(e.State.Networks())
-		if i := slices.IndexFunc(all, func(o fleet.Network) bool { return o.Subnet.Overlaps(n.Subnet) }); i >= 0 {
-			if e.noteDifferences(from, n, all[i]); boots {
-				e.noteBootNetwork(all[i], server)
+		if present, stays := e.overlapping(n.Subnet); stays {
+			if e.noteDifferences(from, n, present); boots {
+				e.noteBootNetwork(present, server)
 			}
 		} else if n.Name = e.AddNetwork(from.at, n); n.Name != "" && boots {
 			e.noteBootNetwork(n, server)
 		}
 	}
+}
+
+// overlapping returns the network of the cluster that overlaps a subnet, if there is one. It stays as it is.
+func (e *editor) overlapping(subnet netip.Prefix) (fleet.Network, bool) {
+	for n := range e.State.Networks() {
+		if n.Subnet.Overlaps(subnet) {
+			return n, true
+		}
+	}
+	return fleet.Network{}, false
 }
 
 // hasFamily reports whether a is an address of the family of n.
@@ -205,6 +214,8 @@ func (e *editor) masterIn(n network, ofNodes netip.Addr) netip.Addr {
 func (e *editor) convertNetwork(from network, master netip.Addr) fleet.Network {
 	n := fleet.Network{Name: migrate.PlainName(from.name), Subnet: from.subnet, DHCP: fleet.DHCPOff}
 	n.Domain = strings.ToLower(cmp.Or(e.take(from.object, "domain").text, e.take(e.site.settings, "domain").text))
+	present, stays := e.overlapping(n.Subnet)
+	inUse := map[string][]netip.Addr{"gateway": {present.Gateway}, "nameservers": present.DNS}
 	addresses := func(attribute string, list value) (all []netip.Addr) {
 		for _, name := range e.servers(list, "network "+from.name+": "+attribute, master) {
 			switch a := e.resolve(name); {
@@ -212,7 +223,9 @@ func (e *editor) convertNetwork(from network, master netip.Addr) fleet.Network {
 				e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute, "no file has the address of "+name+"; "+addHostsFile)
 			case hasFamily(n, a):
 				all = append(all, a)
-				e.noteIfMaster(list.at, attribute, a, master)
+				if !stays || slices.Contains(inUse[attribute], a) {
+					e.noteIfMaster(list.at, attribute, a, master)
+				}
 			default:
 				e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute,
 					fmt.Sprintf("%s is of another address family than network %s", a, from.name))
@@ -294,10 +307,16 @@ func (e *editor) noteBootNetwork(n fleet.Network, server netip.Addr) {
 	if hasFamily(n, server) {
 		address = server.String()
 	}
-	format := "two servers would answer the nodes; if xCAT still boots them: samara network set %s --migrate-from %s"
-	if n.DHCP == fleet.DHCPOff {
-		format = "controllers answer no DHCP where nodes boot; before they move: " +
-			"samara network set %s --dhcp full --migrate-from %s"
+	flag := " --migrate-from " + address
+	if e.MigrateFrom(server) != server {
+		flag = ""
 	}
-	e.Note(migrate.NotTaken, migrate.Position{}, fleet.Ref{}, "", fmt.Sprintf(format, n.Name, address))
+	text := "two servers would answer the nodes; if xCAT still boots them: samara network set " + n.Name
+	if n.DHCP == fleet.DHCPOff {
+		text = "controllers answer no DHCP where nodes boot; before they move: " +
+			"samara network set " + n.Name + " --dhcp full"
+	} else if flag == "" {
+		return
+	}
+	e.Note(migrate.NotTaken, migrate.Position{}, fleet.Ref{}, "", text+flag)
 }
