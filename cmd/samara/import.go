@@ -11,11 +11,13 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/importer/importplan"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/importer/nodetable"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // An importer makes what was read from files part of the cluster.
@@ -30,6 +32,7 @@ type importer struct {
 	stored    api.Change                 // what storing the secrets kept and warned of
 	columns   []nodetable.Column         // of a table
 	warnings  []string                   // about a table or a hosts file, which were printed before the plan
+	foreseen  []string                   // warnings of the change that the report has as findings
 	positions map[string]config.Position // of nodes
 }
 
@@ -66,7 +69,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		}
 	}
 	if i.isSite {
-		if err := i.checkResult(cmd.Context(), &plan); err != nil {
+		if err := i.checkResult(cmd.Context()); err != nil {
 			return err
 		}
 	}
@@ -106,7 +109,8 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		ch, err := i.change(ctx, c, i.Missing, i.options)
 		ch.Kept, ch.Warnings = i.stored.Kept, append(i.stored.Warnings, ch.Warnings...)
 		r := i.report(cmd, ch)
-		isShown := func(warning string) bool { return slices.Contains(plan.Warnings, warning) }
+		shown := slices.Concat(plan.Warnings, i.foreseen)
+		isShown := func(warning string) bool { return slices.Contains(shown, warning) }
 		ch.Warnings = slices.DeleteFunc(slices.Clone(ch.Warnings), isShown)
 		r.text = formatChange(ch)
 		return r, err
@@ -114,7 +118,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 }
 
 // checkResult adds findings about the images of a site, and about the files that its nodes will have.
-func (i *importer) checkResult(ctx context.Context, plan *api.Change) error {
+func (i *importer) checkResult(ctx context.Context) error {
 	if err := i.CheckImages(ctx); err != nil {
 		return err
 	}
@@ -124,7 +128,9 @@ func (i *importer) checkResult(ctx context.Context, plan *api.Change) error {
 			migrate.Finding{Outcome: migrate.Unresolved, Text: "none was checked: " + err.Error()})
 		return ctx.Err()
 	}
-	plan.Warnings = append(plan.Warnings, i.CheckFlaws(after)...)
+	if i.foreseen, err = i.CheckFlaws(after); err != nil {
+		return err
+	}
 	return i.CheckNames(ctx, after, i.exchangeDNS)
 }
 
@@ -183,6 +189,11 @@ func (i *importer) report(cmd *cobra.Command, ch api.Change) result {
 	for at, d := range brief.Changed {
 		if d.Kind == fleet.ObjectOverlay && d.Action == "add" {
 			brief.Changed[at].Fields, brief.Changed[at].Files = nil, nil // several lines for each file
+		}
+		if d.Kind == fleet.ObjectProfile && d.Action == "add" { // a finding names the copy of warewulf.conf
+			brief.Changed[at].Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f difference.Field) bool {
+				return strings.HasPrefix(f.Name+".", "resources."+overlay.WarewulfResource+".")
+			})
 		}
 	}
 	columns := formatColumns(i.columns)

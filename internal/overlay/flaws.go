@@ -135,15 +135,15 @@ func (s *Site) excerpt(image fleet.ImageRef) ([]byte, error) {
 	return s.ImageExcerpt(image)
 }
 
-// Flaws returns the flaws that nodes have with their overlays. It renders in this process, for a site whose images no
-// controller has yet. Nodes whose files cannot be rendered have none.
+// Flaws returns all that is wrong with the files of nodes. It renders in this process, for a site whose images no
+// controller has yet.
 func Flaws(s *Site, nodes []string) []Finding {
 	r := NewRenderer()
 	r.SetSite(s)
 	var all []*Failure
 	for _, node := range nodes {
 		failures, _ := r.Check(node, nil) // the node exists, and no file is missing in this process
-		all = append(all, slices.DeleteFunc(failures, func(f *Failure) bool { return !f.Flaw })...)
+		all = append(all, failures...)
 	}
 	return Findings(all)
 }

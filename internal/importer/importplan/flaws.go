@@ -5,15 +5,17 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// CheckFlaws returns the warnings about the images that are to be imported, with the overlays of their nodes. No
-// controller can give these in a dry run. They replace the findings of CheckImages about the flaws of an image alone.
-func (p *Plan) CheckFlaws(after *overlay.Site) (warnings []string) {
+// CheckFlaws notes what is wrong with the files of nodes because of the images that are to be imported, which no
+// controller can tell in a dry run. This replaces the findings of CheckImages about the flaws of an image alone. It
+// returns the same as the warnings that the change will have.
+func (p *Plan) CheckFlaws(after *overlay.Site) (warnings []string, err error) {
 	users := map[string][]string{} // nodes, by image
 	for n := range after.State.ResolveAll() {
 		users[n.Image.Name] = append(users[n.Image.Name], n.Name)
@@ -31,12 +33,29 @@ func (p *Plan) CheckFlaws(after *overlay.Site) (warnings []string) {
 			return f.Field == "image "+i.Name && slices.ContainsFunc(flaws, isFlaw)
 		})
 	}
-	site := *after
+	site, bare := *after, *after
+	dryRun := Plan{Target: p.Target, Edit: p.Edit, Missing: p.AbsentImages()}
+	if bare.State, err = dryRun.draft(slices.Collect(after.State.Overlays())); err != nil {
+		return nil, err
+	}
+	inDryRun := map[string]bool{} // the controller reports these, and it has all secrets
+	for _, f := range overlay.Flaws(&bare, nodes) {
+		inDryRun[f.What()] = true
+	}
 	site.ImageExcerpt = func(image fleet.ImageRef) ([]byte, error) { return excerpts[image.Name], nil }
 	for _, f := range overlay.Flaws(&site, nodes) {
+		if inDryRun[f.What()] {
+			continue
+		}
+		text := f.Public().What()
+		if f.Level == overlay.Fatal {
+			text = "the import will be refused: " + text
+		}
 		warnings = append(warnings, f.String())
+		p.Findings = append(p.Findings,
+			migrate.Finding{Outcome: migrate.InImages, Nodes: hostlist.Fold(f.Nodes), Text: text})
 	}
-	return warnings
+	return warnings, nil
 }
 
 // readExcerpt returns the rootfs.Excerpt of an image without the files that the site excludes, and its flaws.

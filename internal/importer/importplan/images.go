@@ -31,7 +31,7 @@ func (p *Plan) CheckImages(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if err != nil {
-			warnings = []string{"it cannot be imported: " + err.Error()}
+			warnings = slices.Insert(warnings, 0, "it cannot be imported: "+err.Error())
 		}
 		for _, text := range warnings {
 			note(migrate.InImages, "", text)
@@ -67,6 +67,11 @@ func ReadImage(ctx context.Context, i migrate.Image) (*rootfs.Tree, LeftOut, err
 	return tree, LeftOut{Excluded: removeExcluded(tree, i), Mounts: mounts}, nil
 }
 
+// isExcluded reports whether the site excludes a file, other than a kernel, from an image.
+func isExcluded(i migrate.Image, name string, isDir bool) bool {
+	return i.Excludes != nil && i.Excludes.Match(name, isDir) && !bootFiles.MatchString(name)
+}
+
 // removeExcluded removes the files that the site excludes from an image, and returns how many these are.
 func removeExcluded(tree *rootfs.Tree, i migrate.Image) (left int) {
 	if i.Excludes == nil {
@@ -79,8 +84,7 @@ func removeExcluded(tree *rootfs.Tree, i migrate.Image) (left int) {
 		for base, f := range tree.Lookup(dir).Entries() {
 			name := path.Join(dir, base)
 			isKernel := func(k rootfs.KernelFile) bool { return k.Name == name }
-			if prune(name) && i.Excludes.Match(name, f.Type == tar.TypeDir) && !bootFiles.MatchString(name) &&
-				!slices.ContainsFunc(kernels, isKernel) {
+			if prune(name) && isExcluded(i, name, f.Type == tar.TypeDir) && !slices.ContainsFunc(kernels, isKernel) {
 				tree.Remove(name)
 				left++
 			} else {

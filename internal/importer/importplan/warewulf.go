@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/importer/namecheck"
 	"github.com/samara-hpc/samara/internal/importer/warewulf"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -72,7 +73,13 @@ func (p *Plan) CheckNames(ctx context.Context, after *overlay.Site, exchange nam
 			nodes = append(nodes, o.Node.Name)
 		}
 	}
-	findings, err := namecheck.Check(ctx, after, nodes, exchange)
+	glob := func(ref fleet.ImageRef, pattern string) (names []string) {
+		if dir := p.siteImage(ref).Path; dir != "" {
+			names, _ = fs.Glob(rootpath.FS(dir), pattern) // the patterns are valid
+		}
+		return names
+	}
+	findings, err := namecheck.Check(ctx, after, glob, nodes, exchange)
 	p.Findings = append(p.Findings, findings...)
 	return err
 }
@@ -136,14 +143,7 @@ func (p *Plan) SiteAfter(ctx context.Context, c *api.Client) (*overlay.Site, err
 	s := &overlay.Site{
 		HostKeySeed: []byte(rand.Text()), // the keys differ from Warewulf's with any seed
 		Content:     func(d fleet.Digest) ([]byte, error) { return contents[d], nil },
-		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) {
-			for _, image := range p.siteImages {
-				if image.Name == ref.Name && image.Path != "" {
-					return os.ReadFile(warewulf.ImageFile(image, name))
-				}
-			}
-			return nil, fs.ErrNotExist
-		},
+		ImageFile:   p.imageFile,
 	}
 	if s.State, err = p.draft(overlays); err != nil {
 		return nil, err
@@ -152,6 +152,24 @@ func (p *Plan) SiteAfter(ctx context.Context, c *api.Client) (*overlay.Site, err
 		s.Secrets, err = p.secretsAfter(ctx, c)
 	}
 	return s, err
+}
+
+// imageFile returns a file of an image of the site, unless the site excludes it.
+func (p *Plan) imageFile(ref fleet.ImageRef, name string) ([]byte, error) {
+	if image := p.siteImage(ref); image.Path != "" && !isExcluded(image, strings.TrimPrefix(name, "/"), false) {
+		return os.ReadFile(warewulf.ImageFile(image, name))
+	}
+	return nil, fs.ErrNotExist
+}
+
+// siteImage returns an image of the site, or the zero value.
+func (p *Plan) siteImage(ref fleet.ImageRef) migrate.Image {
+	for _, image := range p.siteImages {
+		if image.Name == ref.Name {
+			return image
+		}
+	}
+	return migrate.Image{}
 }
 
 // ImageWarnings names the nodes of a site after the import whose images are not on the Warewulf server.

@@ -19,10 +19,15 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
+// A Glob returns the files of an image that match a pattern, as fs.Glob does.
+type Glob func(image fleet.ImageRef, pattern string) []string
+
 // Check returns the names that it cannot confirm for some nodes of a site. It asks for a name once for all nodes with
 // the same name servers, and waits only a few seconds for all answers together.
-func Check(ctx context.Context, site *overlay.Site, nodes []string, exchange Exchange) ([]migrate.Finding, error) {
-	c := checker{site: site, groups: map[string]*group{}}
+func Check(
+	ctx context.Context, site *overlay.Site, glob Glob, nodes []string, exchange Exchange,
+) ([]migrate.Finding, error) {
+	c := checker{site: site, glob: glob, groups: map[string]*group{}}
 	var report migrate.Report
 	note := func(node, field, text string) {
 		report.Add(migrate.Unresolved, "", 0, fleet.Ref{Kind: fleet.ObjectNode, Name: node}, field, text)
@@ -74,6 +79,7 @@ func Check(ctx context.Context, site *overlay.Site, nodes []string, exchange Exc
 
 type checker struct {
 	site   *overlay.Site
+	glob   Glob
 	groups map[string]*group // by their image and the digests of their files
 }
 
@@ -119,11 +125,17 @@ func (c *checker) read(image fleet.ImageRef, files []fleet.NodeFile) (texts map[
 	texts = map[string]string{}
 	names := []string{hostsFile, resolvConf}
 	for _, s := range sources {
-		names = append(names, s.files...)
+		for _, pattern := range s.files {
+			for _, name := range c.glob(image, pattern[1:]) {
+				names = append(names, "/"+name)
+			}
+		}
 	}
 	for _, name := range names {
-		content, _ := c.site.ImageFile(image, name) // most are missing, and so is each pattern
-		texts[name] = comment.ReplaceAllString(string(content), "")
+		content, _ := c.site.ImageFile(image, name)    // it may be missing, or a directory
+		if !strings.HasPrefix(string(content), "#!") { // autofs comes with maps that are programs
+			texts[name] = comment.ReplaceAllString(string(content), "")
+		}
 	}
 	for _, f := range files {
 		if len(f.Content) == 0 && !f.Digest.IsZero() {

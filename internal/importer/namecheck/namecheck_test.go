@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
+	"path"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -62,6 +63,13 @@ func check(t *testing.T, count int, files map[string]string, exchange Exchange) 
 			}
 			return nil, fs.ErrNotExist
 		},
+	}, func(_ fleet.ImageRef, pattern string) (names []string) {
+		for name := range files {
+			if matches, _ := path.Match("image:/"+pattern, name); matches { // the patterns are valid
+				names = append(names, strings.TrimPrefix(name, "image:/"))
+			}
+		}
+		return names
 	}, nodes, exchange)
 	must(t, err)
 	var lines []string
@@ -74,20 +82,24 @@ func check(t *testing.T, count int, files map[string]string, exchange Exchange) 
 func TestNamesAreFoundInEachKindOfFile(t *testing.T) {
 	const slurm = "/etc/slurm/slurm.conf"
 	for name, c := range map[string]struct{ file, text, want string }{
-		"NFS":             {"/etc/fstab", "a:/home /home nfs\n#b:/x /x nfs\nold:/ /y nfs\n10.0.0.9:/z /z nfs", "a"},
-		"IPv6":            {"/etc/fstab", "[fd00::a]:/home /home nfs\na:/x /x nfs", "a"},
-		"CIFS":            {"/etc/fstab", "//a/share /x cifs credentials=/etc/c\n/dev/sda /y xfs", "a"},
-		"Lustre":          {"/etc/fstab", "a@o2ib1:b@tcp,10.0.0.8@tcp:/fs /x lustre", "a,b"},
-		"Ceph":            {"/etc/fstab", "a:6789,b:6789:/ /x ceph", "a,b"},
-		"sshfs":           {"/etc/fstab", "mia@a:/ /x fuse.sshfs", "a"},
-		"the image":       {"image:/etc/fstab", "a:/home /home nfs", "a"},
-		"a mount unit":    {"/etc/systemd/system/home.mount", "[Mount]\nWhat=a:/home\nWhere=/home", "a"},
-		"autofs":          {"/etc/auto.home", "* -rw a:/home/&\n/x file:/etc/auto.x\n/y ldap://b/c", "a"},
-		"chrony":          {"/etc/chrony.conf", "server a iburst\npool b\nserver fd00::a\nserver OLD", "a,b"},
-		"timesyncd":       {"/etc/systemd/timesyncd.conf.d/a.conf", "[Time]\nNTP=a b\n;NTP=c", "a,b"},
-		"configless":      {"/etc/sysconfig/slurmd", `SLURMD_OPTIONS="--conf-server a:6817,b"`, "a,b"},
-		"slurmctld":       {slurm, "SlurmctldHost=a\nslurmctldhost=c(10.0.0.9)\nAccountingStorageHost=b", "a,b"},
-		"older slurmctld": {slurm, "ControlMachine=c\nControlAddr=10.0.0.9\nBackupController=a", "a"},
+		"NFS":              {"/etc/fstab", "a:/home /home nfs\n#b:/x /x nfs\nold:/ /y nfs\n10.0.0.9:/z /z nfs", "a"},
+		"IPv6":             {"/etc/fstab", "[fd00::a]:/home /home nfs\na:/x /x nfs", "a"},
+		"CIFS":             {"/etc/fstab", "//a/share /x cifs credentials=/etc/c\n/dev/sda /y xfs", "a"},
+		"Lustre":           {"/etc/fstab", "a@o2ib1:b@tcp,10.0.0.8@tcp:/fs /x lustre", "a,b"},
+		"Ceph":             {"/etc/fstab", "a:6789,b:6789:/ /x ceph", "a,b"},
+		"sshfs":            {"/etc/fstab", "mia@a:/ /x fuse.sshfs", "a"},
+		"the image":        {"image:/etc/fstab", "a:/home /home nfs", "a"},
+		"a mount unit":     {"/etc/systemd/system/home.mount", "[Mount]\nWhat=a:/home\nWhere=/home", "a"},
+		"autofs":           {"/etc/auto.home", "* -rw a:/home/&\n/x file:/etc/auto.x\n/y ldap://b/c", "a"},
+		"an image's unit":  {"image:/etc/systemd/system/q.mount", "What=a:/q", "a"},
+		"an image's map":   {"image:/etc/auto.home", "* a:/home/&", "a"},
+		"an included file": {"image:/etc/slurm/conf.d/x.conf", "SlurmctldHost=a", "a"},
+		"GlusterFS":        {"/etc/fstab", "10.0.0.9:/v /g glusterfs backup-volfile-servers=a:10.0.0.8:b,ro", "a,b"},
+		"chrony":           {"/etc/chrony.conf", "server a iburst\npool b\nserver fd00::a\nserver OLD", "a,b"},
+		"timesyncd":        {"/etc/systemd/timesyncd.conf.d/a.conf", "[Time]\nNTP=a b\n;NTP=c", "a,b"},
+		"configless":       {"/etc/sysconfig/slurmd", `SLURMD_OPTIONS="--conf-server a:6817,b"`, "a,b"},
+		"slurmctld":        {slurm, "SlurmctldHost=a\nslurmctldhost=c(10.0.0.9)\nAccountingStorageHost=b", "a,b"},
+		"older slurmctld":  {slurm, "ControlMachine=c\nControlAddr=10.0.0.9\nBackupController=a", "a"},
 		"Slurm's nodes": {
 			slurm, "NodeName=DEFAULT\nNodeName=g[1-3]\nNodeName=x \\\n NodeAddr=old\nNodeName=y State=CLOUD", "g[1-3]",
 		},

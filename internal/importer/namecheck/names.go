@@ -14,7 +14,7 @@ import (
 
 // A source is a kind of file that names hosts.
 type source struct {
-	files []string // patterns of path.Match; those without a wildcard are also looked for in the image
+	files []string // patterns of path.Match
 	hosts func(text string) []string
 }
 
@@ -27,14 +27,16 @@ func (s source) has(file string) bool {
 
 // sources are in the order in which their names are looked up.
 var sources = []source{
-	{[]string{"/etc/fstab", "/etc/systemd/system/*.mount", "/etc/auto.*"}, mountHosts},
+	{[]string{
+		"/etc/fstab", "/etc/systemd/system/*.mount", "/usr/lib/systemd/system/*.mount", "/etc/auto.*", "/etc/auto.*/*",
+	}, mountHosts},
 	{[]string{
 		"/etc/chrony.conf", "/etc/chrony/chrony.conf", "/etc/chrony.d/*", "/etc/chrony/*.d/*", "/etc/ntp.conf",
 		"/etc/systemd/timesyncd.conf", "/etc/systemd/timesyncd.conf.d/*",
 	}, timeHosts},
 	{[]string{"/etc/sysconfig/slurmd", "/etc/default/slurmd", "/etc/systemd/system/slurmd.service",
 		"/etc/systemd/system/slurmd.service.d/*"}, slurmdHosts},
-	{[]string{"/etc/slurm/slurm.conf", "/etc/slurm-llnl/slurm.conf", "/etc/slurm/*.conf"}, slurmHosts},
+	{[]string{"/etc/slurm/*.conf", "/etc/slurm/*/*.conf", "/etc/slurm-llnl/*.conf"}, slurmHosts},
 }
 
 var (
@@ -42,6 +44,8 @@ var (
 	hostName = regexp.MustCompile(`^[\w.-]*[A-Za-z][\w.-]*$`)
 	// A mount has HOST:/PATH or //HOST/SHARE. Ceph and Lustre list several hosts, with ports or networks.
 	mountSource = regexp.MustCompile(`(?m)(?:^|[\s=]):?(?:([^\s=/]+):/(?:[^/]|$)|//([^\s/]+)/)`)
+	// GlusterFS and NFS name further servers in options.
+	mountOption = regexp.MustCompile(`\b(?:backup-?volfile-servers?|mounthost)=([^\s,]+)`)
 	// notOfHost matches IPv6 addresses in brackets, Lustre's networks and the map types of autofs.
 	notOfHost  = regexp.MustCompile(`\[[^\]]*\]|@(tcp|o2ib|gni|kfi|efa)\d*\b|^(file|dir|program)$`)
 	timeServer = regexp.MustCompile(`(?m)^[ \t]*(?:(?:server|pool|peer)[ \t]+(\S+)|NTP[ \t]*=(.*))`)
@@ -63,7 +67,10 @@ func hostsIn(text string, in *regexp.Regexp) (names []string) {
 	return names
 }
 
-func mountHosts(text string) []string  { return hostsIn(text, mountSource) }
+func mountHosts(text string) []string {
+	return append(hostsIn(text, mountSource), hostsIn(text, mountOption)...)
+}
+
 func timeHosts(text string) []string   { return hostsIn(text, timeServer) }
 func slurmdHosts(text string) []string { return hostsIn(text, confServer) }
 
