@@ -147,15 +147,19 @@ func (c *comparer) differences() []Difference {
 type nodeFiles struct {
 	files   map[string]fleet.NodeFile
 	parents map[string]bool
+	network []string // the settings of all files that configure interfaces
 }
 
 func newNodeFiles(files []fleet.NodeFile) nodeFiles {
-	all := nodeFiles{map[string]fleet.NodeFile{}, map[string]bool{}}
+	all := nodeFiles{files: map[string]fleet.NodeFile{}, parents: map[string]bool{}}
 	for _, f := range files {
 		if f.Type == fleet.TypeAbsent {
 			continue
 		}
 		all.files[f.Path] = f
+		if isNetworkFile(f.Path) {
+			all.network = append(all.network, settingsOf(f)...)
+		}
 		for dir := path.Dir(f.Path); dir != "/"; dir = path.Dir(dir) {
 			all.parents[dir] = true
 		}
@@ -216,7 +220,7 @@ func (c *comparer) compareNode(b warewulf.BuiltNode) error {
 		if a.Path != "" && z.Path != "" && a.Type == z.Type && a.Digest != z.Digest {
 			found = append(found, c.contents.compare(a, z, words))
 		}
-		if lost, ok := c.contents.lost(a, z); ok && expected {
+		if lost, ok := c.contents.lost(a, is); ok && expected {
 			found, expected = []groupKey{lost}, false
 		}
 		for _, d := range found {

@@ -162,6 +162,7 @@ func TestASettingThatABuiltInFileLosesIsNotExpected(t *testing.T) {
 		"server 10.0.0.9":                file("etc/chrony.conf", "server 10.0.0.9 iburst\nrtcsync\n"),
 		"mia with the id 1500":           file("etc/passwd", "mia:canary:1500:1500::/:/bin/sh\n"),
 		"other":                          file("etc/hostname", "other\n"),
+		"10.0.0.99":                      file("etc/network/interfaces.d/default", "  address 10.0.0.99\n"),
 	} {
 		got := compare(t, map[string]string{"/a": "a"}, func(string) []cpio.Record {
 			return []cpio.Record{file("a", "a"), file("init", "a"), r}
@@ -170,6 +171,51 @@ func TestASettingThatABuiltInFileLosesIsNotExpected(t *testing.T) {
 			r.Name, want)
 		if text := got.String(); got.Matches() || !strings.HasPrefix(text, want) || strings.Count(text, "\n") > 10 {
 			t.Errorf("want at most 10 lines, beginning with %q; got:\n%s", want, text)
+		}
+	}
+}
+
+func TestValuesAreComparedWhateverTheirLayout(t *testing.T) {
+	const (
+		keyfile = "/etc/NetworkManager/system-connections/warewulf-default.conf"
+		ifcfg   = "/etc/sysconfig/network-scripts/ifcfg-default.conf"
+		keys    = "/root/.ssh/authorized_keys"
+		key     = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKDc+fSsesMZhQ2f+GNFL41IUPNNPb0Vrxr6genhOZmI"
+		other   = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILsZilj7WrnWvcoUmoTRV9dtg8HbWfAPgpCJlB8v8F3B"
+	)
+	var ours []fleet.NodeFile
+	fileOf := func(path, text string) fleet.NodeFile {
+		return fleet.NodeFile{Path: path, Content: []byte(text), Digest: sha256.Sum256([]byte(text))}
+	}
+	for path, text := range map[string]string{
+		"/etc/netplan/samara.yaml": "addresses: [10.0.0.1/24, fd00::1/64]\nvia: 10.0.0.254\nmtu: 9000\n",
+		"/etc/hosts":               "10.0.0.2 n2\n",
+		"/etc/fstab":               "s:/a /a nfs ro,nofail\n/dev/b /b xfs nofail,x-systemd.device-timeout=30s\n",
+		"/etc/group":               "lab:x:7:ada,bob\n",
+		keys:                       key + " a comment\n",
+	} {
+		ours = append(ours, fileOf(path, text))
+	}
+	for name, c := range map[string]struct{ path, text, want string }{
+		"the same addresses": {ifcfg, "IPADDR=10.0.0.1\nNETMASK=255.0.0.0\nIPV6ADDR=\"FD00:0::1\"\nMTU=9000\n", ""},
+		"a default route":    {"/etc/netplan/warewulf.yaml", "- to: 0.0.0.0/0\n  via: 10.0.0.254\n", ""},
+		"address":            {ifcfg, "IPADDR=10.0.0.2\n", "10.0.0.2"},
+		"prefix":             {keyfile, "address=10.0.0.1/16\n", "10.0.0.1/16"},
+		"route":              {keyfile, "route1=10.9.0.0/16,10.0.0.254\n", "10.9.0.0, 10.9.0.0/16"},
+		"gateway":            {"/etc/wicked/ifconfig/ifcfg-a.xml", "<gateway>fe80::1</gateway>\n", "fe80::1"},
+		"MTU":                {"/etc/systemd/network/10-ww4-a.network", "MTUBytes=1400\n", "MTU 1400"},
+		"the same mounts":    {"/etc/fstab", "s:/a /a nfs defaults,nofail,ro\n/dev/b /b xfs noauto,defaults\n", ""},
+		"writable mount":     {"/etc/fstab", "s:/a /a nfs nofail\n", "s:/a /a nofail"},
+		"option of a disk":   {"/etc/fstab", "/dev/b /b xfs noauto,noatime\n", "/dev/b /b noatime"},
+		"password":           {"/etc/fstab", "//s/c /c cifs password=canary\n", "//s/c /c password=(hidden)"},
+		"the same members":   {"/etc/group", "lab:x:7:bob,ada\n", ""},
+		"member":             {"/etc/group", "lab:x:7:ada,mia\n", "mia in the group lab"},
+		"the same key":       {keys, key + "\n", ""},
+		"key":                {keys, other + "\n", "the key SHA256:GQYlm5SH9eKRskbAMj9wfmR8yfvPzGPAq6JZFAvR3cA"},
+	} {
+		d, lost := (&contents{lastLost: map[string]compared{}}).lost(fileOf(c.path, c.text), newNodeFiles(ours))
+		if got := strings.TrimSpace(d.Diff); got != c.want || lost != (c.want != "") {
+			t.Errorf("%s: got %q, %t; want %q", name, got, lost, c.want)
 		}
 	}
 }
