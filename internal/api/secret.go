@@ -2,12 +2,14 @@ package api
 
 import (
 	"context"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/accounts"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -104,16 +106,29 @@ func (h SecretHandler) listPreviousSecrets(_ context.Context, r *Request, _ None
 	return all, nil
 }
 
-// SetSecretFile adds or replaces a secret file. equal reports whether a stored file has the same content as f. It is
-// not called for a viewer, who would learn whether a guess is right.
+// SetSecretFile adds or replaces the secret file f, which has the given content, and warns of accounts that it loses.
+// unseal returns the content of a stored file. It is not called for a viewer, who would learn about that content.
 func (ch *Changer) SetSecretFile(
-	ctx context.Context, r *Request, f fleet.SecretFile, equal func(fleet.SecretFile) bool,
-) (Change, error) {
+	ctx context.Context, r *Request, f fleet.SecretFile, content []byte, unseal func(fleet.SecretFile) ([]byte, error),
+) (done Change, err error) {
+	equal := func(stored fleet.SecretFile) bool {
+		old, err := unseal(stored)
+		return err == nil && subtle.ConstantTimeCompare(old, content) == 1
+	}
 	// An older state could have a content that is replaced by now. A repeated request gets the outcome of the first.
 	newest := r.readNewest(ctx)
 	if _, repeated := r.State.Outcome(r.ID); newest && !repeated && r.may(operators) {
-		if present, ok := r.State.SecretFile(f.Path); ok && equal(present) {
-			return r.unchanged(), nil
+		if present, ok := r.State.SecretFile(f.Path); ok {
+			if equal(present) {
+				return r.unchanged(), nil
+			}
+			old, _ := unseal(present) // a content that cannot be read gives nodes no accounts
+			if lost := accounts.Removed(f.Path, string(old), string(content)); len(lost) > 0 {
+				warning := fmt.Sprintf("the new %s lacks %s, which nodes lose unless their image has them; "+
+					"if that is a mistake, set this file from the machine that has your users",
+					f.Path, phrase.List(lost, 20))
+				defer func() { done.Warnings = append(done.Warnings, warning) }()
+			}
 		}
 		if p, ok := r.State.PreviousSecret(f.Path); ok && equal(p.SecretFile) { // so that rollbacks see the same version
 			return ch.Change(ctx, r, restoring(p))

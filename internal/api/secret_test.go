@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +16,9 @@ import (
 // handleSecrets stores secret files as a controller does, without sealing them.
 func handleSecrets(s *testServer) {
 	s.rebind(SetSecret.Bind(func(ctx context.Context, r *Request, c SecretContent) (Change, error) {
-		equal := func(f fleet.SecretFile) bool { return bytes.Equal(f.Sealed, c.Content) }
-		return s.changer.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: c.Content, Size: len(c.Content)}, equal)
+		unseal := func(f fleet.SecretFile) ([]byte, error) { return f.Sealed, nil }
+		f := fleet.SecretFile{Path: c.Path, Sealed: c.Content, Size: len(c.Content)}
+		return s.changer.SetSecretFile(ctx, r, f, c.Content, unseal)
 	}))
 	s.rebind(DeleteSecret.Bind(func(ctx context.Context, r *Request, _ None) (Change, error) {
 		return s.changer.DeleteSecretFile(ctx, r, r.PathParam())
@@ -44,6 +44,38 @@ func TestViewerCannotGuessASecretFile(t *testing.T) {
 	for _, guess := range []string{"right", "older"} {
 		if diff := cmp.Diff(wrong, mustSetSecret(t, viewer, guess, ChangeOptions{DryRun: true})); diff != "" {
 			t.Errorf("the guess %q gets another answer than a wrong one:\n%s", guess, diff)
+		}
+	}
+}
+
+func TestLostAccountsAreNamedOnlyToOperators(t *testing.T) {
+	rig := newRig(t)
+	handleSecrets(rig.server)
+	operator, viewer := rig.local(t), rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "eve"})
+	const ada, mia = "ada:x:7:7::/:\n", "mia:x:8:8::/:\n"
+	for name, c := range map[string]struct{ path, before, after, want string }{
+		"a user":       {"/etc/passwd", ada + mia, ada, "mia"},
+		"a group":      {"/etc/group", "lab:x:7:\nops:x:8:\n", "lab:x:7:\n", "ops"},
+		"a member":     {"/etc/group", "lab:x:7:ada,mia\n", "lab:x:7:ada\n", "mia in the group lab"},
+		"a new user":   {"/etc/passwd", ada, mia + ada, ""},
+		"another file": {"/k", ada + mia, ada, ""},
+	} {
+		set := func(client *Client, content string, dryRun bool) string {
+			secret := SecretContent{Path: c.path, Content: []byte(content)}
+			done, err := SetSecret.Send(t.Context(), client, secret, ChangeOptions{DryRun: dryRun})
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			_, lost, _ := strings.Cut(strings.Join(done.Warnings, "\n"), " lacks ")
+			lost, _, _ = strings.Cut(lost, ", which nodes lose")
+			return lost
+		}
+		set(operator, c.before, false)
+		got := []string{set(viewer, c.after, true), set(operator, c.after, true), set(operator, c.after, false)}
+		set(operator, c.before, false)
+		got = append(got, set(operator, c.after, false)) // restores the previous content
+		if want := []string{"", c.want, c.want, c.want}; !cmp.Equal(got, want) {
+			t.Errorf("%s: a viewer, a dry run and two changes name %q, want %q", name, got, want)
 		}
 	}
 }

@@ -125,3 +125,29 @@ func (t *table) String() string {
 	}
 	return b.String()
 }
+
+// Removed returns the users, groups and members of groups that a new content of /etc/passwd or /etc/group lacks. For
+// other paths it returns nothing.
+func Removed(path, before, after string) (names []string) {
+	f, ok := map[string]format{passwdFormat.path: passwdFormat, groupFormat.path: groupFormat}[path]
+	if !ok {
+		return nil
+	}
+	t := newTable(f)
+	kept, _ := t.read(after, fromSecret)
+	for _, e := range kept {
+		t.add(e)
+	}
+	old, _ := t.read(before, fromSecret)
+	for _, e := range old {
+		switch now := t.byName[e.name()]; {
+		case now == nil:
+			names = append(names, e.name())
+		case path == groupFormat.path:
+			for _, member := range now.addMembers(e.fields[membersField]) {
+				names = append(names, member+" in the group "+e.name())
+			}
+		}
+	}
+	return names
+}

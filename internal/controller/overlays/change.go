@@ -3,7 +3,6 @@ package overlays
 import (
 	"context"
 	"crypto/sha256"
-	"crypto/subtle"
 	"fmt"
 	"maps"
 	"slices"
@@ -235,11 +234,11 @@ func (o editor) setSecret(ctx context.Context, r *api.Request, c api.SecretConte
 	if err != nil {
 		return api.Change{}, err
 	}
-	equal := func(stored fleet.SecretFile) bool {
-		content, err := sealing.Unseal(key, stored.Sealed, sealing.AboutSecretFile+c.Path)
-		return err == nil && subtle.ConstantTimeCompare(content, c.Content) == 1
+	unseal := func(stored fleet.SecretFile) ([]byte, error) {
+		return sealing.Unseal(key, stored.Sealed, sealing.AboutSecretFile+c.Path)
 	}
-	return o.changer.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}, equal)
+	f := fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}
+	return o.changer.SetSecretFile(ctx, r, f, c.Content, unseal)
 }
 
 func (o editor) deleteSecret(ctx context.Context, r *api.Request, _ api.None) (api.Change, error) {
