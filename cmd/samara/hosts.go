@@ -7,13 +7,17 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/atomicfile"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Files of a head node that samara hosts --write changes.
@@ -24,7 +28,8 @@ const (
 
 func newHosts(a *app) *cobra.Command {
 	var known, write bool
-	cmd := a.readCommand(&cobra.Command{
+	var cmd *cobra.Command
+	cmd = a.readCommand(&cobra.Command{
 		Use:   "hosts",
 		Short: "Print or write the names of all nodes for /etc/hosts, and their SSH host keys",
 		Long: `Print the names and addresses of all nodes as lines for /etc/hosts. With
@@ -50,6 +55,9 @@ machine, in place of those of the last time. Other lines stay.`,
 		if write && err == nil {
 			text = hostsFile + " and " + knownHostsFile + " are up to date\n"
 			err = errors.Join(writeBlock(hostsFile, files.Hosts), writeBlock(knownHostsFile, files.KnownHosts))
+			if err == nil {
+				err = warnOfEarlierLines(cmd, hostsFile)
+			}
 		}
 		return result{data: files, text: text}, err
 	})
@@ -95,4 +103,49 @@ func writeBlock(file, lines string) error {
 		_, err := w.Write(after)
 		return err
 	})
+}
+
+// warnOfEarlierLines warns if lines above the block of a hosts file give its names other addresses, since programs
+// take the first one.
+func warnOfEarlierLines(cmd *cobra.Command, file string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	above, rest, _ := strings.Cut(string(text), blockStart)
+	block, _, _ := strings.Cut(rest, blockEnd)
+	ours := addressesByName(block)
+	var stale []string
+	for name, addresses := range addressesByName(above) {
+		for _, a := range addresses {
+			sameFamily := func(b netip.Addr) bool { return a.Is4() == b.Is4() }
+			if slices.ContainsFunc(ours[name], sameFamily) && !slices.Contains(ours[name], a) {
+				stale = append(stale, name+" "+a.String())
+			}
+		}
+	}
+	if len(stale) == 0 {
+		return nil
+	}
+	slices.Sort(stale)
+	return printWarnings(cmd, fmt.Sprintf("earlier lines of %s give names of the cluster other addresses, "+
+		"and programs use those: %s; remove these lines", file, phrase.List(slices.Compact(stale), 10)))
+}
+
+// addressesByName parses a hosts file. It leaves out loopback addresses, which many machines give their own name.
+func addressesByName(lines string) map[string][]netip.Addr {
+	all := map[string][]netip.Addr{}
+	for line := range strings.Lines(strings.ToLower(lines)) {
+		line, _, _ = strings.Cut(line, "#")
+		words := strings.Fields(line)
+		if len(words) < 2 {
+			continue
+		}
+		if a, err := netip.ParseAddr(words[0]); err == nil && !a.IsLoopback() {
+			for _, name := range words[1:] {
+				all[name] = append(all[name], a)
+			}
+		}
+	}
+	return all
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 )
@@ -48,6 +50,29 @@ func TestHostsFileKeepsOtherLines(t *testing.T) {
 	}
 	if err := writeBlock(file, "x\n"); err == nil || !strings.Contains(err.Error(), "delete its lines of Samara") {
 		t.Errorf("a block without its end: %v", err)
+	}
+}
+
+func TestEarlierLinesOfHostsWithOtherAddressesAreNamed(t *testing.T) {
+	const block = blockStart + "10.1.0.42\tn2 n2-ib0\n10.1.0.1 head\n" + blockEnd
+	for text, want := range map[string]string{
+		"10.1.0.12 n2\n" + block:              "n2 10.1.0.12",
+		"10.2.0.12 old N2-ib0 # n2\n" + block: "n2-ib0 10.2.0.12",
+		"10.1.0.42 n2\n" + block:              "",
+		"fd00::12 n2\n" + block:               "",
+		"127.0.1.1 head\n" + block:            "",
+		block + "10.1.0.12 n2\n":              "",
+	} {
+		file, cmd, said := filepath.Join(t.TempDir(), "hosts"), &cobra.Command{}, &strings.Builder{}
+		cmd.SetErr(said)
+		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		err := warnOfEarlierLines(cmd, file)
+		_, got, _ := strings.Cut(strings.TrimSuffix(said.String(), "; remove these lines\n"), "use those: ")
+		if got != want || err != nil {
+			t.Errorf("%q: got %q, %v; want a warning of %q", text, said, err, want)
+		}
 	}
 }
 
