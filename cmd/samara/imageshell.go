@@ -72,9 +72,9 @@ func newImageExec(a *app) *cobra.Command {
 is imported as a new version. The exit status is that of the command.
 
 To make one version of several edits, put them into a --script. The image's bash
-runs it with -e, -x and pipefail, or else its sh with -e and -x. So the first
-command that fails ends the script, and there is no new version. The commands of
-a script get no input.`,
+runs it with -eux and pipefail, or else its sh with -eux. So a command that fails
+or a variable that is not set ends the script, and there is no new version. The
+commands of a script get no input.`,
 		Example: `  samara image exec debian -- sh -c 'apt-get update && apt-get install --yes numactl'
   samara image exec debian --script setup.sh --bind /:/head:ro`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -104,8 +104,8 @@ a script get no input.`,
 // runScript runs the script on its standard input. It saves the script first, since a command that reads its input
 // would otherwise consume the rest of the script, and the image would get only some of the edits.
 const runScript = `cat >/run/script
-command -v bash >/dev/null && exec bash -ex -o pipefail /run/script
-exec sh -ex /run/script`
+command -v bash >/dev/null && exec bash -eux -o pipefail /run/script
+exec sh -eux /run/script`
 
 // A commandError is the exit status of a command that failed in an image.
 type commandError int

@@ -126,6 +126,9 @@ func TestEditsOfAnOpenHPCImage(t *testing.T) {
 	if err == nil || !strings.Contains(out, "the command failed with status 1") {
 		t.Errorf("a script whose second edit fails: %v: %s", err, out)
 	}
+	if out, err := runScript("echo server ${sms_ip} >/etc/lost\n"); err == nil || !strings.Contains(out, "sms_ip: ") {
+		t.Errorf("a script with a variable that is not set: %v: %s", err, out)
+	}
 	// The cat would consume the rest of a script that the shell read from its input.
 	edits := "echo one >/etc/edits\ncat\n" + strings.Repeat("# a comment\n", 1000) + "cp /head/etc/hostname /etc/head\n"
 	if out, err := runScript(edits, "--bind", disk+":/head:ro"); !strings.Contains(out, "added image rocky:2:") {
