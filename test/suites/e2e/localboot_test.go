@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -55,7 +56,8 @@ func TestMachinesBootTheirOwnDisks(t *testing.T) {
 			booting, cancel := s.cluster.WhileBooting(t.Context(), vm)
 			defer cancel()
 			expect := func(text string) {
-				if _, err := vm.Console.Expect(booting, regexp.MustCompile(text)); err != nil {
+				pattern := strings.Join(strings.Split(text, ""), `(?:\x1b\[[0-9;]*H)*`) // SeaBIOS moves the cursor at any time
+				if _, err := vm.Console.Expect(booting, regexp.MustCompile(pattern)); err != nil {
 					t.Fatal(err)
 				}
 			}
