@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -102,7 +103,7 @@ func TestOnlyNodesThatDifferAreCheckedApart(t *testing.T) {
 	}
 	read, reads := s.ImageExcerpt, 0
 	s.ImageExcerpt = func(image fleet.ImageRef) ([]byte, error) { reads++; return read(image) }
-	got := Flaws(s, []string{"n2", "n3", "n4", "n5"})
+	got := slices.DeleteFunc(Flaws(s, []string{"n2", "n3", "n4", "n5"}), func(f Finding) bool { return !f.Flaw })
 	if len(got) != 1 || fleet.NodeRange(got[0].Nodes) != "nodes n[2,4-5]" {
 		t.Errorf("got %v, want a flaw of all nodes but n3", got)
 	}
