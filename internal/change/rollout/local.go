@@ -25,7 +25,7 @@ func (c Cluster) bootsLocally(node string) bool {
 	return n.BootsLocally()
 }
 
-// WithoutLocalBoot returns those of some selected nodes that do not boot their own disks, or an error if all of them do.
+// WithoutLocalBoot returns the selected nodes that do not boot their own disks, or an error if all of them do.
 func WithoutLocalBoot(state fleet.State, nodes []string) ([]string, error) {
 	rest := slices.DeleteFunc(slices.Clone(nodes), Cluster{State: state}.bootsLocally)
 	if len(rest) == 0 && len(nodes) > 0 {
