@@ -85,8 +85,8 @@ type trial struct {
 type scene struct {
 	*site
 	trials   []*trial
-	voters   []*head
-	fourth   *head     // has no vote, so that the leader can fail while it is sick
+	voters   []*head   // the sound ones
+	fourth   *head     // the sick one; it also gets a vote, but must not lead: see replacesFourth
 	disk     *lab.Disk // of the fourth
 	rack     *lab.Rack
 	machines map[string]*machine // by the name of their node
@@ -108,9 +108,9 @@ func newScene(t *testing.T, name string, trials []*trial) *scene {
 	whole(t, s.voters...)
 	s.disk = s.fourth.onDisk(t, roomyDisk)
 	s.fourth.join(t, first)
-	eventually(t, "the fourth to be a learner", func() (bool, string) {
+	eventually(t, "the fourth to be a learner or a voter", func() (bool, string) {
 		votes := first.status(t).Votes
-		return votes.Learners == 1, fmt.Sprint(votes)
+		return votes.Voters+votes.Learners == len(s.voters)+1, fmt.Sprint(votes)
 	})
 	s.samara(t, "node", "add", "n1") // only a later entry shows on its disk that its join is committed
 	s.fourth.nodes(t, "--consistency", "linearizable")
@@ -169,10 +169,8 @@ func (s *scene) failover(t *testing.T) {
 	if hasQuorum {
 		eventually(t, "another than the fourth to lead", func() (bool, string) {
 			lost, _ = leaderOf(t, s.running()...)
-			if lost == s.fourth { // it gets the vote of one that a busy host keeps from answering
-				return false, lost.run(t, "controller", "transfer").String()
-			}
-			return true, ""
+			said, replaces := s.replacesFourth(t, lost.Host.ID)
+			return !replaces, said
 		})
 	}
 	lost.Kill()
@@ -183,6 +181,16 @@ func (s *scene) failover(t *testing.T) {
 	}
 	s.find(t)
 	lost.start(t)
+}
+
+// replacesFourth asks the fourth controller to hand over if it is the leader, as it may be after any election. The
+// faults of a leader are other problems: one that Slurm refuses has slurm-failing, and not slurm-access.
+func (s *scene) replacesFourth(t *testing.T, leader string) (said string, replaces bool) {
+	t.Helper()
+	if leader != s.fourth.Host.ID || !slices.Contains(s.running(), s.fourth) {
+		return "", false
+	}
+	return s.fourth.run(t, "controller", "transfer").String(), true
 }
 
 // awaitDown waits until h has the event that another controller is down.
@@ -251,6 +259,9 @@ func (s *scene) await(t *testing.T, trials []*trial, want bool) {
 	for _, h := range s.running() {
 		eventually(t, fmt.Sprintf("problems at %s to be there: %v", h.Host.ID, want), func() (bool, string) {
 			status, err := h.ask(t)
+			if said, replaces := s.replacesFourth(t, status.Leader); replaces {
+				return false, said
+			}
 			for _, x := range trials {
 				p, has := x.among(status.Problems)
 				if slices.Contains(x.finders(), h) && (has != want || has && !x.begins(p) || status.CheckingFiles) {
