@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 type Cluster struct {
 	state   func() fleet.State
 	sealKey func() ([]byte, error)
-	needed  memo.Last[fleet.Revision, bool] // caches isNeeded
+	needed  memo.Last[fleet.Revision, bool] // caches scheduler.IsUsed
 
 	serving   chan struct{}       // has a value for each request of a node that is being served
 	asking    sync.Map            // has the names of the nodes that wait for an answer
@@ -148,22 +149,13 @@ func (c *Cluster) Probe(ctx context.Context) error {
 	defer cancel()
 	api, err := c.connect()
 	state := c.state()
-	if errors.Is(err, errNotSet) && !c.needed.Get(state.Revision(), func() bool { return isNeeded(state) }) {
+	isUsed := func() bool { return scheduler.IsUsed(state, fleet.SchedulerKubernetes) }
+	if errors.Is(err, errNotSet) && !c.needed.Get(state.Revision(), isUsed) {
 		return nil
 	} else if err != nil {
 		return err
 	}
 	return api.get(ctx, nodesPath+"?limit=1", nil)
-}
-
-// isNeeded reports whether a node has the scheduler kubernetes.
-func isNeeded(state fleet.State) bool {
-	for n := range state.Nodes() {
-		if state.SchedulerOf(n) == fleet.SchedulerKubernetes {
-			return true
-		}
-	}
-	return false
 }
 
 // eachNode calls do for some nodes at a time, and returns the error of the first that has failed. One node's failure

@@ -2,7 +2,11 @@
 // settings drain and undrain, that also works for a node that is dead.
 package scheduler
 
-import "context"
+import (
+	"context"
+
+	"github.com/samara-hpc/samara/fleet"
+)
 
 // A Scheduler is a workload manager such as Slurm or Kubernetes. An error means that nothing is known: it never stands
 // for "no jobs".
@@ -35,4 +39,14 @@ type Node struct {
 	// Unready is set by a scheduler for whose daemon an operation waits, even if Samara has not drained the node. It
 	// describes what is missing. A View has it only until the daemon of the node's present boot is registered.
 	Unready string
+}
+
+// IsUsed reports whether any node has a scheduler.
+func IsUsed(state fleet.State, name fleet.Scheduler) bool {
+	for n := range state.Nodes() {
+		if state.SchedulerOf(n) == name {
+			return true
+		}
+	}
+	return false
 }

@@ -32,12 +32,12 @@ func (a *SlurmAccess) Failure() *string { return a.failure.Load() }
 // Run makes the checks while any node has Slurm as its scheduler, until ctx ends.
 func (a *SlurmAccess) Run(ctx context.Context) error {
 	var (
-		isUsed memo.Last[fleet.Revision, bool]
-		due    time.Time
+		used memo.Last[fleet.Revision, bool]
+		due  time.Time
 	)
 	for retry.Sleep(ctx, time.Second) == nil {
 		switch state := a.State(); {
-		case !isUsed.Get(state.LastChange(), func() bool { return usesSlurm(state) }):
+		case !used.Get(state.LastChange(), func() bool { return IsUsed(state, fleet.SchedulerSlurm) }):
 			a.failure.Store(new(""))
 			due = time.Time{}
 		case time.Now().After(due):
@@ -57,13 +57,4 @@ func (a *SlurmAccess) check(ctx context.Context) time.Duration {
 		a.failure.Store(new(phrase.Shorten(phrase.OneLine(err.Error()), maxFailure, "…")))
 	}
 	return accessRetry
-}
-
-func usesSlurm(state fleet.State) bool {
-	for n := range state.Nodes() {
-		if state.SchedulerOf(n) == fleet.SchedulerSlurm {
-			return true
-		}
-	}
-	return false
 }
