@@ -150,10 +150,11 @@ func (c Cluster) toStartAgain(nodes []string) []string {
 			}
 		}
 	}
+	bootsLocally := localBootTest(c.State)
 	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 		b := c.Latest[node]
 		isOff := !nodestate.IsAlive(b, c.Now) && !b.Restarting
-		if isOff && c.bootsLocally(node) { // its service is often stopped before the cluster is
+		if isOff && bootsLocally(node) { // its service is often stopped before the cluster is
 			isOff = b.PoweredOffBy != ""
 		}
 		return isOff && !stopped[node]

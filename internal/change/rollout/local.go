@@ -19,15 +19,18 @@ func (k Kind) restarts(stages []fleet.Stage) bool {
 	return slices.ContainsFunc(stages, fleet.Stage.Restarts) && !k.ownsMaintenance
 }
 
-// bootsLocally reports whether the node with a name boots its own disk.
-func (c Cluster) bootsLocally(node string) bool {
-	n, _ := c.State.Resolve(node)
-	return n.BootsLocally()
+// localBootTest returns a function that reports whether a node boots its own disk. It is for one goroutine.
+func localBootTest(state fleet.State) func(node string) bool {
+	resolve := state.Resolver()
+	return func(node string) bool {
+		n, _ := resolve(node)
+		return n.BootsLocally()
+	}
 }
 
 // WithoutLocalBoot returns the selected nodes that do not boot their own disks, or an error if all of them do.
 func WithoutLocalBoot(state fleet.State, nodes []string) ([]string, error) {
-	rest := slices.DeleteFunc(slices.Clone(nodes), Cluster{State: state}.bootsLocally)
+	rest := slices.DeleteFunc(slices.Clone(nodes), localBootTest(state))
 	if len(rest) == 0 && len(nodes) > 0 {
 		return nil, fmt.Errorf("%w selection: all its nodes boot their own disks (%s), so rollouts leave them alone; "+
 			"to boot an image there: samara node set NODES --local-boot=false", fleet.ErrInvalid, fleet.FoldNames(nodes))
@@ -50,7 +53,7 @@ func whyUnready(n fleet.Node) string {
 
 // warnOfLocalBoots returns where a plan does not do to some nodes what its stages say.
 func (c Cluster) warnOfLocalBoots(plan fleet.Rollout, nodes []string) (warnings []string) {
-	local := filter(nodes, c.bootsLocally)
+	local := filter(nodes, localBootTest(c.State))
 	if slices.Contains(plan.Stages, fleet.StageShutdown) {
 		warnings = lineAbout(local, bootsOwnDisk+", so their power is not cut after the timeout")
 	}

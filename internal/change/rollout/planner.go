@@ -179,7 +179,7 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 // LeftOut returns warnings about the selected nodes that a rollout leaves out whatever its target is.
 func (c Cluster) LeftOut(selected []string) []string {
 	return append(warnOf(selected, c.State.InMaintenance, "left out; in maintenance"),
-		warnOf(selected, c.bootsLocally, "left out; "+bootsOwnDisk)...)
+		warnOf(selected, localBootTest(c.State), "left out; "+bootsOwnDisk)...)
 }
 
 // checkName refuses to replace the ended rollout that broke a canary, since stillBroken needs it.

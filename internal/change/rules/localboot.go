@@ -25,7 +25,7 @@ var localSchedulerRule = rule{faults: func(_ fleet.State, n fleet.Node) tagvalue
 // An import only gets a warning, and operations then do not wait for that node.
 func checkAwaitedPorts(c Change) (warnings []string, err error) {
 	waiters := c.Edit.Refs()
-	if slices.ContainsFunc(slices.Collect(nodestate.Resolve(c.After, c.Nodes)), nodestate.LacksReadyPort) {
+	if len(lackingReadyPort(c.After, c.Nodes)) > 0 {
 		waiters = nil
 		for p := range c.After.Profiles() {
 			waiters = append(waiters, fleet.Object{Profile: &p}.Ref())
@@ -66,8 +66,13 @@ func awaitedBy(s fleet.State, ref fleet.Ref) []string {
 }
 
 // uncheckedNodes returns the nodes of a profile that lack a ready port.
-func uncheckedNodes(s fleet.State, profile string) (names []string) {
-	for n := range nodestate.Resolve(s, s.NodesUsing(profile)) {
+func uncheckedNodes(s fleet.State, profile string) []string {
+	return lackingReadyPort(s, s.NodesUsing(profile))
+}
+
+// lackingReadyPort returns those of some nodes that lack a ready port.
+func lackingReadyPort(s fleet.State, nodes []string) (names []string) {
+	for n := range nodestate.Resolve(s, nodes) {
 		if nodestate.LacksReadyPort(n) {
 			names = append(names, n.Name)
 		}
