@@ -78,15 +78,7 @@ func (c Checker) warnOfFiles(ctx context.Context, change rules.Change) (warnings
 	if c.Files == nil || !c.ReadsSecrets {
 		return nil, nil
 	}
-	change.Nodes = nil
-	for n := range change.After.ResolveAll() {
-		before, _ := change.Before.Image(n.Image.Name)
-		after, _ := change.After.Image(n.Image.Name)
-		if before.Current != after.Current || before.OtherCurrent != after.OtherCurrent {
-			change.Nodes = append(change.Nodes, n.Name)
-		}
-	}
-	if change.Nodes == nil {
+	if change.Nodes = withOtherCurrent(change.Before, change.After); change.Nodes == nil {
 		return nil, nil
 	}
 	progress, checked := patience.Count(ctx, "check files", "nodes")
@@ -101,6 +93,29 @@ func (c Checker) warnOfFiles(ctx context.Context, change rules.Change) (warnings
 		warnings = append(warnings, f.String())
 	}
 	return limitFileWarnings(warnings), nil
+}
+
+// withOtherCurrent returns the nodes whose image has another current version after a change.
+func withOtherCurrent(before, after fleet.State) (nodes []string) {
+	changed := map[string]bool{}
+	for _, s := range []fleet.State{before, after} { // an image may be in only one of them
+		for image := range s.Images() {
+			was, _ := before.Image(image.Name)
+			is, _ := after.Image(image.Name)
+			if was.Current != is.Current || was.OtherCurrent != is.OtherCurrent {
+				changed[image.Name] = true
+			}
+		}
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	for n := range after.ResolveAll() {
+		if changed[n.Image.Name] {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	return nodes
 }
 
 func limitFileWarnings(warnings []string) []string {
