@@ -111,18 +111,15 @@ func (h SecretHandler) listPreviousSecrets(_ context.Context, r *Request, _ None
 func (ch *Changer) SetSecretFile(
 	ctx context.Context, r *Request, f fleet.SecretFile, content []byte, unseal func(fleet.SecretFile) ([]byte, error),
 ) (done Change, err error) {
-	equal := func(stored fleet.SecretFile) bool {
-		old, err := unseal(stored)
-		return err == nil && subtle.ConstantTimeCompare(old, content) == 1
-	}
+	equal := func(old []byte, err error) bool { return err == nil && subtle.ConstantTimeCompare(old, content) == 1 }
 	// An older state could have a content that is replaced by now. A repeated request gets the outcome of the first.
 	newest := r.readNewest(ctx)
 	if _, repeated := r.State.Outcome(r.ID); newest && !repeated && r.may(operators) {
 		if present, ok := r.State.SecretFile(f.Path); ok {
-			if equal(present) {
+			old, unreadable := unseal(present) // a content that cannot be read gives nodes no accounts
+			if equal(old, unreadable) {
 				return r.unchanged(), nil
 			}
-			old, _ := unseal(present) // a content that cannot be read gives nodes no accounts
 			if lost := accounts.Removed(f.Path, string(old), string(content)); len(lost) > 0 {
 				warning := fmt.Sprintf("the new %s lacks %s, which nodes lose unless their image has them; "+
 					"if that is a mistake, set this file from the machine that has your users",
@@ -130,7 +127,8 @@ func (ch *Changer) SetSecretFile(
 				defer func() { done.Warnings = append(done.Warnings, warning) }()
 			}
 		}
-		if p, ok := r.State.PreviousSecret(f.Path); ok && equal(p.SecretFile) { // so that rollbacks see the same version
+		// The previous content is restored, so that rollbacks see the same version.
+		if p, ok := r.State.PreviousSecret(f.Path); ok && equal(unseal(p.SecretFile)) {
 			return ch.Change(ctx, r, restoring(p))
 		}
 	}
