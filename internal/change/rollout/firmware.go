@@ -28,7 +28,8 @@ func firmwareKind() Kind {
 const maxSuccessStatus = 125
 
 // flashCommand returns the command that agents run. They take only the status 0 for success, so the shell maps the
-// others to it. That way, the running agents of earlier releases obey too.
+// others to it. That way, the running agents of earlier releases obey too. It does not use
+// phrase.ShellWord, whose quotes for a command of several lines are not those of dash.
 func (q RolloutRequest) flashCommand() string {
 	if len(q.SuccessStatuses) == 0 {
 		return q.Firmware

@@ -25,7 +25,7 @@ type Overlay struct {
 	Files int    `json:"files"` // without directories
 
 	Change api.OverlayChange `json:"-"`
-	size   int               // of its contents
+	size   int               // This is the sum of the sizes of its files.
 }
 
 // readOverlays adds the overlays that the people of the site have made or changed. It returns all that it could read,

@@ -38,7 +38,7 @@ type Image struct {
 
 // Excludes are the files in the directory of an image that the old system does not give to nodes.
 type Excludes struct {
-	File  string                             // that lists them
+	File  string                             // File is the path of the list.
 	Match func(name string, isDir bool) bool // name is relative to the root directory
 }
 
@@ -201,7 +201,7 @@ func (e *Editor) keepEdited(now fleet.State, o fleet.Object, edited map[string]b
 	presentValues, importedValues := maps.Collect(present.Values()), maps.Collect(o.Values())
 	paths := map[string]bool{}
 	maps.Copy(paths, edited)
-	if edited["image"] { // whoever chose an image here wants it to be booted
+	if edited["image"] { // an image that was set here is meant to be booted
 		paths[LocalBoot] = true
 	}
 	for path := range presentValues {

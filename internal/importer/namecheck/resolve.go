@@ -85,7 +85,7 @@ func (r resolver) resolve(ctx context.Context, l lookup) string {
 	var silent []string
 	for _, text := range config.Servers[:min(len(config.Servers), fleet.MaxDNS)] {
 		server, err := netip.ParseAddr(text)
-		if err != nil || server.IsLoopback() { // which here would be this machine
+		if err != nil || server.IsLoopback() { // a loopback address would reach this machine, and not the node
 			continue
 		}
 		isServer := func(c fleet.Controller) bool { return c.Address == server }
