@@ -106,6 +106,9 @@ var kinds = map[string]commandKind{
 	"kubernetes.set":     {17, SetKubernetes{}},
 	"kubernetes.delete":  {17, DeleteKubernetes{}},
 	"rollout.skip":       {18, SkipNodes{}},
+	"rollout.result":     {18, RecordResult{}},
+	"outage.begin":       {18, BeginOutage{}},
+	"repair.request":     {18, RequestReplacement{}},
 }
 
 // Limits on an entry.

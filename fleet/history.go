@@ -13,7 +13,8 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 )
 
-// Bounds of the history: the number of changes, and the estimated bytes of the objects before these changes.
+// Bounds of the history: the number of changes, and the estimated bytes of the objects before these changes. From
+// format 18 on, it keeps MaxHistory routine records beside these changes: see Record.isRoutine.
 const (
 	MaxHistory      = 1000
 	MaxHistoryBytes = 32 << 20
@@ -45,7 +46,8 @@ type Operation struct {
 	// An image also has the actions prefetch and "end prefetch", with a name such as "debian:5 on n[1-4]".
 	// A problem is a kind, too, with the actions silence and unsilence.
 	// So is a webhook, with add, set and delete.
-	// So is an operation other than a rollout, with start, pause, resume and abort.
+	// So is an operation other than a rollout, with schedule, start, pause, resume, skip and abort.
+	// A node has the actions "request replacement for" and "cancel replacement for".
 	// A node also has the actions "order wipe of", "cancel wipe of", "finish wipe of" and "fail wipe of".
 
 	// Of secret files, which also have the actions restore and forget: the version that each had before.
@@ -122,17 +124,27 @@ func (r Record) Concerns(object Ref) bool {
 	return slices.ContainsFunc(r.Changed, func(c Change) bool { return c.Ref() == object })
 }
 
+// isRoutine reports whether r is of daily work with nodes, and no way back to an earlier revision needs it.
+func (r Record) isRoutine() bool {
+	subject, _, _ := strings.Cut(r.Kind, ".")
+	routine := []string{"rollout", "outage", "repair", "problem", "prefetch", "wipe", "discovery", "node"}
+	_, promotes := r.Operation.Replaced()
+	return len(r.Changed) == 0 && !promotes && slices.Contains(routine, subject)
+}
+
 // A history is the latest changes of the configuration. It is immutable, like a State.
 type history struct {
 	records queue[*historyRecord]
 	bytes   int      // of all records, estimated
+	routine int      // how many of the records are routine
 	since   Revision // the records are complete after that revision; 0: there is no history yet
 }
 
 // A historyRecord is a Record without Change.After.
 type historyRecord struct {
 	Record
-	bytes int // of Change.Before, estimated
+	bytes   int // of Change.Before, estimated
+	routine int // 1 if it is routine
 }
 
 // last returns the revision of the latest change.
@@ -157,22 +169,40 @@ func (h history) lastEdit() Revision {
 func (h history) add(p *historyRecord) history {
 	h.records = h.records.push(p)
 	h.bytes += p.bytes
+	h.routine += p.routine
 	return h
 }
 
-// exceeds reports whether h is larger than a multiple of its bounds.
-func (h history) exceeds(times int) bool {
-	return h.records.count > times*MaxHistory || h.bytes > times*MaxHistoryBytes
+// routineFormat is the first format in which routine records have a bound of their own.
+const routineFormat = 18
+
+// exceeds reports whether h is larger than a multiple of its bounds in a format.
+func (h history) exceeds(times, format int) bool {
+	count := h.records.count
+	if format >= routineFormat {
+		count -= h.routine
+	}
+	return count > times*MaxHistory || h.bytes > times*MaxHistoryBytes
 }
 
 // trim returns h without its oldest records while it exceeds its bounds. It still goes back to the revision keep.
-func (h history) trim(keep Revision) history {
-	for h.exceeds(1) {
+func (h history) trim(keep Revision, format int) history {
+	if excess := h.routine - MaxHistory; excess > 0 && format >= routineFormat {
+		rest := history{since: h.since}
+		for p := range h.records.all() {
+			if excess -= p.routine; excess >= 0 && p.routine > 0 {
+				continue
+			}
+			rest = rest.add(p)
+		}
+		h = rest
+	}
+	for h.exceeds(1, format) {
 		oldest, rest := h.records.pop()
 		if oldest.Revision > keep {
 			break
 		}
-		h = history{rest, h.bytes - oldest.bytes, oldest.Revision}
+		h = history{rest, h.bytes - oldest.bytes, h.routine - oldest.routine, oldest.Revision}
 	}
 	return h
 }
@@ -191,6 +221,9 @@ func (h history) until(rev Revision) history {
 // newHistoryRecord estimates the size of r: half a kibibyte for each object, and its resources, which can be large.
 func newHistoryRecord(r Record) *historyRecord {
 	p := &historyRecord{Record: r}
+	if r.isRoutine() {
+		p.routine = 1
+	}
 	for _, c := range r.Changed {
 		var resources map[string]Resource
 		switch {
@@ -239,7 +272,7 @@ func (s State) recordHistory(next State, e Entry) State {
 		return next
 	}
 	next.history = next.history.add(newHistoryRecord(Record{Revision: next.rev, At: e.At.UTC(), Author: e.Author, Message: e.Message, Kind: e.Command.Kind(), Changed: changed, Operation: operation}))
-	next.history = next.history.trim(next.oldestHold())
+	next.history = next.history.trim(next.oldestHold(), next.Format())
 	return next
 }
 

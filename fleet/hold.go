@@ -114,7 +114,7 @@ func (s State) settleHolds(before State) (State, error) {
 	if s.holds != before.holds || s.rollouts != before.rollouts {
 		return s.indexHolds()
 	}
-	if s.pending != nil && len(s.heldStates) > 0 && s.history.exceeds(heldHistory) {
+	if s.pending != nil && len(s.heldStates) > 0 && s.history.exceeds(heldHistory, s.Format()) {
 		return s, fmt.Errorf("the history is full, since revision %d is %w by held nodes (%s); "+
 			"samara node unhold NODES", s.oldestHold(), ErrInUse, FoldNames(s.HeldBack()))
 	}

@@ -22,6 +22,10 @@ type Image struct {
 
 	// OtherCurrent is the current version for the architecture that Current is not for; 0 if there is none.
 	OtherCurrent int `json:"other_current,omitempty" since:"3"`
+
+	// Superseded has the time at which a later version became the current one, for the versions below the current one of
+	// their architecture. It lacks those that were superseded in an earlier format.
+	Superseded map[int]time.Time `json:"superseded,omitempty" since:"18"`
 }
 
 // An ImageVersion is one immutable build of an image and what is needed to boot it.

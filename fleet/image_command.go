@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Limits on images.
@@ -40,11 +41,11 @@ func (c AddImageVersion) apply(s State, a entryContext) (State, error) {
 	if err := s.checkHolders("image "+c.Image, c.Holders); err != nil {
 		return s, err
 	}
-	return s.addVersion(c.Image, c.Version, c.Stage, a.rev)
+	return s.addVersion(c.Image, c.Version, c.Stage, a)
 }
 
 // addVersion adds a valid version to an image, as AddImageVersion describes.
-func (s State) addVersion(image string, v ImageVersion, stage bool, rev Revision) (State, error) {
+func (s State) addVersion(image string, v ImageVersion, stage bool, a entryContext) (State, error) {
 	img, ok := s.Image(image)
 	if !ok {
 		img = Image{Name: image, Next: 1}
@@ -61,19 +62,45 @@ func (s State) addVersion(image string, v ImageVersion, stage bool, rev Revision
 	if !stage || img.Current == 0 {
 		*current = v.Number
 	}
-	return s.storeImage(img, rev, Operation{Action: "add", Name: ImageRef{img.Name, v.Number}.String()}, was), nil
+	return s.storeImage(img, a, Operation{Action: "add", Name: ImageRef{img.Name, v.Number}.String()}, was), nil
 }
 
 // storeImage stores an image that an operation changed. was is the version that was current before.
-func (s State) storeImage(img Image, rev Revision, o Operation, was int) State {
+func (s State) storeImage(img Image, a entryContext, o Operation, was int) State {
 	o.Kind = ObjectImage
 	if !img.IsCurrent(was) {
 		o.Was = was
 	}
-	img.Revision = rev
+	img.Revision = a.rev
+	if s.Format() >= supersededFormat {
+		img.Superseded = img.supersededAfter(was, a.at.UTC())
+	}
 	s.images = s.images.put([]byte(img.Name), img)
 	s.operation = &o
 	return s
+}
+
+// supersededFormat brought Image.Superseded.
+const supersededFormat = 18
+
+// supersededAfter returns Image.Superseded after a change at a time. was is the version that was current before.
+func (i Image) supersededAfter(was int, now time.Time) map[int]time.Time {
+	times := map[int]time.Time{}
+	before, _ := i.Version(was)
+	for _, v := range i.Versions {
+		current, _ := i.CurrentFor(v.Arch)
+		switch since, known := i.Superseded[v.Number]; {
+		case v.Number >= current.Number:
+		case known:
+			times[v.Number] = since
+		case v.Arch == before.Arch && v.Number >= was:
+			times[v.Number] = now
+		}
+	}
+	if len(times) == 0 {
+		return nil
+	}
+	return times
 }
 
 // PromoteImage makes a version the current one for its architecture. An older version takes the image back.
@@ -97,7 +124,7 @@ func (c PromoteImage) apply(s State, a entryContext) (State, error) {
 	current := s.currentSlot(&img, v.Arch)
 	was := *current
 	*current = c.Version
-	return s.storeImage(img, a.rev, Operation{Action: "promote", Name: ref.String()}, was), nil
+	return s.storeImage(img, a, Operation{Action: "promote", Name: ref.String()}, was), nil
 }
 
 // SetInitramfs replaces the initramfs of one kernel of a version, after the agent was upgraded.
@@ -203,7 +230,7 @@ func (c DeleteImage) apply(s State, a entryContext) (State, error) {
 	if img.Current == 0 { // only the other architecture is left
 		img.Current, img.OtherCurrent = cmp.Or(img.OtherCurrent, left[len(left)-1].Number), 0
 	}
-	return s.storeImage(img, a.rev, o, was), nil
+	return s.storeImage(img, a, o, was), nil
 }
 
 // checkImageUnused reports what uses an image version, or the whole image if ref has none. left are the versions that would be left.

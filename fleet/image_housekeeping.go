@@ -43,7 +43,7 @@ func (c CopyImage) apply(s State, a entryContext) (State, error) {
 			continue
 		}
 		v.Source, v.Imported = "copy of "+ImageRef{from.Name, v.Number}.String(), a.at
-		if s, err = s.addVersion(c.To, v, c.Stage && existed, a.rev); err != nil {
+		if s, err = s.addVersion(c.To, v, c.Stage && existed, a); err != nil {
 			return s, err
 		}
 		added, was = append(added, ImageRef{c.To, max(to.Next, 1)}), cmp.Or(was, s.operation.Was)

@@ -70,12 +70,24 @@ func (s State) Awaits(n Node) []string {
 	return slices.Compact(others)
 }
 
-// Limits bound the operations of the whole cluster.
+// Limits bound the operations of the whole cluster, and how long its nodes may lack an update.
 //
 //nolint:lll // a tag cannot be folded
 type Limits struct {
 	MaxStarting int          `json:"max_starting,omitempty" since:"13" doc:"machines of the cluster that operations start at a time; default: all"`
 	Repair      RepairLimits `json:"repair,omitzero" since:"13"`
+
+	OutdatedAfter string `json:"outdated_after,omitempty" since:"18" redact:"none" doc:"time for which a node may run an older version than its image's current one, such as 14d or 36h; default: no limit"`
+}
+
+// MaxOutdated returns OutdatedAfter; 0 if that is not set, or is not valid.
+func (l Limits) MaxOutdated() time.Duration {
+	if days, err := strconv.ParseUint(strings.TrimSuffix(l.OutdatedAfter, "d"), 10, 12); err == nil &&
+		strings.HasSuffix(l.OutdatedAfter, "d") {
+		return time.Duration(days) * 24 * time.Hour
+	}
+	d, _ := time.ParseDuration(l.OutdatedAfter)
+	return max(d, 0)
 }
 
 // Limits returns the limits of the cluster.
@@ -106,6 +118,10 @@ func (l RepairLimits) Delay() time.Duration {
 const minRepairDelay = 30 * time.Second
 
 func (l Limits) check() error {
+	if l.OutdatedAfter != "" && l.MaxOutdated() == 0 {
+		return inField("outdated_after", fmt.Errorf("%w duration %.40q: want one such as 14d or 36h",
+			ErrInvalid, l.OutdatedAfter))
+	}
 	return cmp.Or(
 		inField("max_starting", checkCount(l.MaxStarting)),
 		inField("repair.at_once", checkCount(l.Repair.AtOnce)),

@@ -26,6 +26,8 @@ type Maintenance struct {
 
 	// Revision is that of its last start. It is 0 if that was in an earlier format.
 	Revision Revision `json:"revision,omitempty" since:"18"`
+
+	Replacement *Replacement `json:"replacement,omitempty" since:"18"` // that waits for an operator, or nil
 }
 
 // Maintenance returns the maintenance of a node; false if it is in none.
@@ -65,13 +67,23 @@ func (s State) dropMaintenance(node string) State {
 	return s
 }
 
+// checkMaintenance validates the operation that starts a maintenance at a time.
+func checkMaintenance(r Rollout, start time.Time) error {
+	switch {
+	case strings.TrimSpace(r.Why) == "":
+		return fmt.Errorf("%w maintenance: it needs a reason, such as -m 'replace a fan'", ErrInvalid)
+	case r.Until.IsZero() || r.Until.After(start):
+		return nil
+	case start.Equal(r.At):
+		return fmt.Errorf("%w maintenance: its end is before its start; give --until a time after that of --at", ErrInvalid)
+	}
+	return fmt.Errorf("%w maintenance: its end is in the past", ErrInvalid)
+}
+
 // startMaintenance puts the nodes of r into maintenance. Those that are in one get its reason, author and end.
 func (s State) startMaintenance(r Rollout, nodes []string, a entryContext) (State, error) {
-	if strings.TrimSpace(r.Why) == "" {
-		return s, fmt.Errorf("%w maintenance: it needs a reason, such as -m 'replace a fan'", ErrInvalid)
-	}
-	if !r.Until.IsZero() && !r.Until.After(a.at) {
-		return s, fmt.Errorf("%w maintenance: its end is in the past", ErrInvalid)
+	if err := checkMaintenance(r, a.at); err != nil {
+		return s, err
 	}
 	for _, node := range nodes {
 		m := Maintenance{
@@ -79,7 +91,7 @@ func (s State) startMaintenance(r Rollout, nodes []string, a entryContext) (Stat
 			Stage: StageWaiting, Operation: r.Name, Revision: s.orderingRevision(a),
 		}
 		if was, ok := s.Maintenance(node); ok {
-			m.Since, m.Stage = was.Since, was.Stage
+			m.Since, m.Stage, m.Replacement = was.Since, was.Stage, was.Replacement
 		}
 		s = s.putMaintenance(m)
 	}

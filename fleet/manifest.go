@@ -417,6 +417,7 @@ type WakeUp byte
 const (
 	WakeUpReport WakeUp = iota + 1
 	WakeUpReboot
+	WakeUpPowerOff // agents before format 18 ignore it
 )
 
 // WakeKey returns the key of a boot for NewWakeUp.

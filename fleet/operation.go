@@ -299,7 +299,7 @@ func (s State) checkOperation(r Rollout) error {
 // halt pauses or aborts r, which the caller stores. In a pause, the nodes that wait for their jobs take new ones again,
 // and those that are further on finish their stages.
 func (s State) halt(r *Rollout, state RolloutState, reason string, a entryContext) State {
-	r.State, r.Reason, r.Obstacle = state, reason, ""
+	r.State, r.Reason, r.Obstacle, r.EndingJobs = state, reason, "", false
 	if state == RolloutAborted {
 		r.Ended = a.at.UTC()
 		return s.cancelMaintenance(*r)

@@ -47,7 +47,7 @@ type Rollout struct {
 	Author   string       `json:"author,omitempty"`
 	Started  time.Time    `json:"started,omitzero"`
 	Revision Revision     `json:"revision,omitempty"` // of the last step
-	State    RolloutState `json:"state,omitempty"`
+	State    RolloutState `json:"state,omitempty" since:"scheduled=18"`
 	Reason   string       `json:"reason,omitempty"` // why it is paused, or was not promoted
 
 	WavesBegun []time.Time       `json:"waves_begun,omitempty"` // when each wave began
@@ -67,6 +67,10 @@ type Rollout struct {
 	StartRevision Revision `json:"start_revision,omitempty" since:"18"`
 	// LeftOut has those of the nodes with StageSkipped that an order has taken from it, also before their wave.
 	LeftOut map[string]Omission `json:"left_out,omitempty" since:"18"`
+
+	Schedule
+	// EndingJobs means that its deadline has passed, and that it is ending the jobs that it has waited for.
+	EndingJobs bool `json:"ending_jobs,omitempty" since:"18"`
 }
 
 // A Target is an image version or a revision of the configuration. With neither, nodes only reboot.
@@ -122,6 +126,8 @@ const (
 	RolloutPaused  RolloutState = "paused"  // no further wave begins
 	RolloutDone    RolloutState = "done"    // all waves are over
 	RolloutAborted RolloutState = "aborted" // ended early; the step itself changes no node
+
+	RolloutScheduled RolloutState = "scheduled" // it waits for its time; see State.Outages
 )
 
 // Ended reports whether no further step follows.
@@ -254,6 +260,9 @@ func (c StartRollout) apply(s State, a entryContext) (State, error) {
 	if err := CheckName("rollout", name); err != nil {
 		return s, err
 	}
+	if _, exists := s.Outage(r.Name); exists {
+		return s, fmt.Errorf("operation %s %w; give the new one another --name", r.Name, ErrExists)
+	}
 	if old, exists := s.Rollout(r.Name); exists && !old.State.Ended() {
 		return s, fmt.Errorf("%s %s %w and is %s; samara %[1]s status %[2]s", old.Noun(), r.Name, ErrExists, old.State)
 	}
@@ -282,6 +291,12 @@ func (c StartRollout) apply(s State, a entryContext) (State, error) {
 	case r.Until.UTC().Year() > 9999 || r.Until.UTC().Year() < 1: // a snapshot could not hold it
 		return s, fmt.Errorf("%w %s %s: its end is in the year %d, want an earlier time or none",
 			ErrInvalid, r.Noun(), r.Name, r.Until.UTC().Year())
+	case r.Schedule != Schedule{} && r.Purpose != PurposeMaintenanceStart && r.Purpose != PurposeClusterStop:
+		return s, fmt.Errorf("%w %s %s: only a maintenance or a stop has a time or a deadline", ErrInvalid, r.Noun(), r.Name)
+	case r.Deadline < 0 || r.EndJobs && r.Deadline == 0:
+		return s, fmt.Errorf("%w operation %s: it needs a deadline, such as --deadline 30m", ErrInvalid, r.Name)
+	case !r.At.IsZero():
+		return s.scheduleOutage(r, a)
 	case r.Purpose != "":
 		return s.startOperation(r, a)
 	}
@@ -339,12 +354,18 @@ func errInRollout(node, rollout string) error {
 	return fmt.Errorf("node %s: %w by rollout %s; wait until that is done, or samara rollout abort %[3]s", node, ErrInUse, rollout)
 }
 
-func (s State) startRollout(r Rollout, a entryContext) State {
-	r = Rollout{Name: r.Name, Target: r.Target, Method: r.Method, Rollback: r.Rollback, Waves: r.Waves, Undoes: r.Undoes,
-		Prefetch: r.Prefetch, Promote: r.Promote, Update: r.Update,
+// newRollout returns r without the fields that its proposer cannot choose.
+func (s State) newRollout(r Rollout, a entryContext) Rollout {
+	r.At = r.At.UTC()
+	return Rollout{Name: r.Name, Target: r.Target, Method: r.Method, Rollback: r.Rollback, Waves: r.Waves,
+		Undoes: r.Undoes, Prefetch: r.Prefetch, Promote: r.Promote, Update: r.Update,
 		Purpose: r.Purpose, Stages: r.Stages, Why: r.Why, Until: r.Until.UTC(), BurnIn: r.BurnIn, Ran: r.Ran,
-		Evidence: r.Evidence, Epoch: r.Epoch, StartRevision: s.orderingRevision(a),
+		Evidence: r.Evidence, Epoch: r.Epoch, StartRevision: s.orderingRevision(a), Schedule: r.Schedule,
 		MaxFailures: r.MaxFailures, Timeout: r.Timeout, Author: a.author, Started: a.at.UTC(), State: RolloutRunning}
+}
+
+func (s State) startRollout(r Rollout, a entryContext) State {
+	r = s.newRollout(r, a)
 	if r.Promote {
 		r.Replaces = s.currentBeside(r.Image)
 	}
@@ -457,9 +478,9 @@ func (s State) forgetRollouts(purpose Purpose, now time.Time) State {
 // state says which nodes are to reboot, and the image that they report says which have.
 type StepRollout struct {
 	Name   string            `json:"name"`
-	Begin  int               `json:"begin,omitempty"`  // the number of the wave that begins, from 1
-	Failed map[string]string `json:"failed,omitempty"` // nodes of the wave before that failed
-	State  RolloutState      `json:"state,omitempty"`  // RolloutPaused or RolloutDone in place of a wave
+	Begin  int               `json:"begin,omitempty"`                      // the number of the wave that begins, from 1
+	Failed map[string]string `json:"failed,omitempty"`                     // nodes of the wave before that failed
+	State  RolloutState      `json:"state,omitempty" since:"scheduled=18"` // paused or done, in place of a wave
 	Reason string            `json:"reason,omitempty"`
 
 	// Staged gives the nodes of the wave that begins StageWaiting.
@@ -476,6 +497,9 @@ type StepRollout struct {
 	LeftOut map[string]string `json:"left_out,omitempty" since:"18"`
 	// Give names nodes in maintenance that get the target for their next boot, which no wave gives them.
 	Give []string `json:"give,omitempty" since:"18"`
+
+	// EndJobs sets Rollout.EndingJobs of a running operation that was told to end jobs.
+	EndJobs bool `json:"end_jobs,omitempty" since:"18"`
 }
 
 // Kind implements Command.
@@ -508,6 +532,7 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 	s, r.Obstacle = s.setStages(&r, c.Stages, c.Boots, a), c.Obstacle
 	s = s.omit(&r, c.LeftOut, false, a)
 	s = s.giveInMaintenance(r, c.Give, a)
+	r.EndingJobs = r.EndingJobs || c.EndJobs && r.EndJobs && r.State == RolloutRunning
 	if onlyStages {
 		return s.storeRollout(r, a.rev, ""), nil
 	}
@@ -592,7 +617,7 @@ func (s State) giveInMaintenance(r Rollout, nodes []string, a entryContext) Stat
 // SetRollout pauses, resumes or aborts a rollout or another operation.
 type SetRollout struct {
 	Name  string       `json:"name"`
-	State RolloutState `json:"state"`
+	State RolloutState `json:"state" since:"scheduled=18"`
 
 	Epoch string `json:"epoch,omitempty" since:"13"` // for a resume: see Rollout
 	Force bool   `json:"force,omitempty" since:"15"` // for an abort, although the firmware of nodes is being updated
@@ -602,7 +627,11 @@ type SetRollout struct {
 func (SetRollout) Kind() string { return "rollout.set" }
 
 func (c SetRollout) apply(s State, a entryContext) (State, error) {
-	r, ok := s.Rollout(c.Name)
+	r, isOutage := s.Outage(c.Name)
+	ok := isOutage
+	if !isOutage {
+		r, ok = s.Rollout(c.Name)
+	}
 	action := map[RolloutState]string{RolloutRunning: "resume", RolloutPaused: "pause", RolloutAborted: "abort"}[c.State]
 	switch {
 	case !ok:
@@ -615,6 +644,8 @@ func (c SetRollout) apply(s State, a entryContext) (State, error) {
 		return s, fmt.Errorf("operation %s: %w: it is %s; start another one", r.Name, ErrConflict, r.State)
 	case r.State.Ended():
 		return s, fmt.Errorf("rollout %s: %w: it is %s; start another one, which leaves out the nodes that have the image", r.Name, ErrConflict, r.State)
+	case isOutage:
+		return s.setOutage(r, c.State, action, a), nil
 	}
 	switch c.State {
 	case RolloutRunning:

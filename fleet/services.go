@@ -20,6 +20,7 @@ type Services struct {
 	BMCWrite       *bool          `json:"bmc_write,omitempty" since:"8" doc:"whether nodes with bmc.write configure their BMCs; unset keeps the value"`
 	BIOSWrite      *bool          `json:"bios_write,omitempty" since:"15" doc:"whether rollouts may write BIOS settings; unset keeps the value"`
 	DashboardLock  *bool          `json:"dashboard_lock,omitempty" since:"16" doc:"whether the dashboard refuses to change the configuration; unset keeps the value"`
+	BMCCheck       *bool          `json:"bmc_check,omitempty" since:"18" doc:"whether controllers check once a day that each BMC answers; unset keeps the value"`
 }
 
 // DNS configures the name server of the controllers.
@@ -85,8 +86,8 @@ func (s State) Services() Services {
 func isOn(b *bool) bool { return b != nil && *b }
 
 // switches returns the switches of s that are on or off.
-func (s *Services) switches() [5]**bool {
-	return [...]**bool{&s.DNS.Serve, &s.ControllerTime, &s.BMCWrite, &s.BIOSWrite, &s.DashboardLock}
+func (s *Services) switches() [6]**bool {
+	return [...]**bool{&s.DNS.Serve, &s.ControllerTime, &s.BMCWrite, &s.BIOSWrite, &s.DashboardLock, &s.BMCCheck}
 }
 
 // over returns what a state stores when s is put in the place of present. It shares no memory with s.

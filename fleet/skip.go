@@ -42,6 +42,10 @@ func (c SkipNodes) apply(s State, a entryContext) (State, error) {
 		return s, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Nodes)) {
+		if r, exists := s.Outage(name); exists && !r.State.Ended() && c.Keep {
+			s = s.skipInOutage(r, c.Nodes[name], c.Reason, a)
+			continue
+		}
 		r, exists := s.Rollout(name)
 		if !exists || r.State.Ended() {
 			continue

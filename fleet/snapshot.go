@@ -57,6 +57,8 @@ type snapshotRecord struct {
 	Machine        *Machine        `json:"machine,omitempty" since:"13"`
 	SSO            *SSO            `json:"sso,omitempty" since:"16"`
 	Kubernetes     *Kubernetes     `json:"kubernetes,omitempty" since:"17"`
+	Outage         *Rollout        `json:"outage,omitempty" since:"18"`
+	Result         *Result         `json:"result,omitempty" since:"18"`
 }
 
 type historyHead struct {
@@ -220,6 +222,8 @@ func (s *State) collections(r *snapshotRecord) []collection {
 		collect(&r.Machine, s.machines.all(), func(m *Machine) { *s = s.putMachine(*m) }),
 		collect(&r.SSO, ifSet(s.sso), func(sso *SSO) { s.sso = sso }),
 		collect(&r.Kubernetes, ifSet(s.kubernetes), func(k *Kubernetes) { s.kubernetes = k }),
+		collect(&r.Outage, s.outages.all(), func(r *Rollout) { store(&s.outages, r.Name, r) }),
+		collect(&r.Result, s.results.all(), func(r *Result) { *s = s.putResult(*r) }),
 		collect(&r.Outcome, s.outcomes.all(), func(o *Outcome) { s.outcomes = s.outcomes.add(o) }),
 		collect(&r.History, ifSet(head), func(h *historyHead) { s.history.since = h.Since }),
 		collect(&r.Change, changes, func(c *Record) { s.history = s.history.add(newHistoryRecord(*c)) }),

@@ -60,6 +60,8 @@ type State struct {
 	stop        clusterStop
 	maintenance tree[*Maintenance] // by node
 	machines    tree[*Machine]     // by MAC
+	outages     tree[*Rollout]     // by name
+	results     tree[*Result]      // by resultKey
 
 	sso        *SSO        // never modified
 	kubernetes *Kubernetes // never modified
@@ -198,7 +200,7 @@ func (s State) applyNew(e Entry, rev Revision) (State, error) {
 	if err != nil {
 		return s, err
 	}
-	return next.settleHolds(s)
+	return next.settleReplacements().settleHolds(s)
 }
 
 // Advance returns s at a later revision with nothing changed, as after an entry that is not a command.
@@ -215,7 +217,7 @@ func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
 // silences, wipes, prefetches, webhooks, leases of BMCs, TPMs, maintenances, burn-ins, single sign-on, the API
-// server of Kubernetes and the previous contents of secret files.
+// server of Kubernetes, outages, results and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
@@ -225,6 +227,7 @@ func (s State) WithoutHistory() State {
 	s.tpms, s.tpmNodes = tree[*EnrolledTPM]{}, tree[string]{}
 	s.unfinished, s.maintenance, s.machines = nil, tree[*Maintenance]{}, tree[*Machine]{}
 	s.sso, s.kubernetes, s.stop = nil, nil, clusterStop{}
+	s.outages, s.results = tree[*Rollout]{}, tree[*Result]{}
 	return s
 }
 

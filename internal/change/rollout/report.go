@@ -30,13 +30,7 @@ type ReportStep struct {
 }
 
 // A Pause is a time in which a rollout began no wave.
-type Pause struct {
-	At        time.Time `json:"at"`
-	Wave      int       `json:"wave"`
-	Reason    string    `json:"reason"`
-	Resumed   time.Time `json:"resumed,omitzero"`
-	ResumedBy string    `json:"resumed_by,omitempty"`
-}
+type Pause fleet.PauseResult
 
 // A RolloutBoot is the first boot of a node for a rollout.
 type RolloutBoot struct {

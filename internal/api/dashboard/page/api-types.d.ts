@@ -483,6 +483,7 @@ declare namespace Api {
     next: number;
     other_current?: number;
     revision?: number;
+    superseded?: Record<string, string>;
     versions: ImageVersion[] | null;
   }
   interface Input {
@@ -570,6 +571,7 @@ declare namespace Api {
     node: string;
     operation: string;
     reason: string;
+    replacement?: Replacement;
     revision?: number;
     since: string;
     stage?: string;
@@ -1071,6 +1073,13 @@ declare namespace Api {
     node: string;
     reason: string;
   }
+  interface Replacement {
+    at?: string;
+    author?: string;
+    certificate?: string;
+    macs?: Record<string, string>;
+    revision?: number;
+  }
   interface ReportStep {
     at: string;
     text: string;
@@ -1109,6 +1118,7 @@ declare namespace Api {
   }
   interface RolloutReport {
     abort?: Abort;
+    at?: string;
     author?: string;
     awaited?: string[];
     begun?: string;
@@ -1117,9 +1127,12 @@ declare namespace Api {
     burn_in?: boolean;
     busy: string[] | null;
     config?: number;
+    deadline_ns?: number;
     description?: Description;
     downloads?: Download[];
+    end_jobs?: boolean;
     ended?: string;
+    ending_jobs?: boolean;
     epoch?: string;
     evidence?: string;
     failed?: Record<string, string>;
@@ -1196,6 +1209,7 @@ declare namespace Api {
   }
   interface RolloutView {
     abort?: Abort;
+    at?: string;
     author?: string;
     awaited?: string[];
     begun?: string;
@@ -1203,9 +1217,12 @@ declare namespace Api {
     burn_in?: boolean;
     busy: string[] | null;
     config?: number;
+    deadline_ns?: number;
     description?: Description;
     downloads?: Download[];
+    end_jobs?: boolean;
     ended?: string;
+    ending_jobs?: boolean;
     epoch?: string;
     evidence?: string;
     failed?: Record<string, string>;
