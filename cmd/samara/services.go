@@ -29,7 +29,10 @@ With --dashboard-lock on, the dashboard cannot change the configuration. Use it
 if the configuration comes from files.
 
 --max-starting limits how many machines operations start at a time. The flags
---repair-* limit the repairs of nodes that have the setting repair.`
+--repair-* limit the repairs of nodes that have the setting repair.
+
+With --outdated-after, it is a problem if a node still runs an older version of
+its image when a newer one has been current for that long.`
 
 // serviceFlags are the flags of samara cluster set for fleet.Services and fleet.Limits.
 type serviceFlags struct {
@@ -55,6 +58,7 @@ func (s *serviceFlags) add(cmd *cobra.Command) {
 	f.String("repair-at-once", "", "`number` of nodes that repairs restart at the same time; default: 2")
 	f.String("repair-per-day", "", "`number` of repairs of one node in 24 hours; default: 2")
 	f.String("repair-after", "", "`duration` for which a node must have been broken before its repair; default: 2m")
+	f.String("outdated-after", "", "`duration` for which nodes may run an old image, such as 14d; default: no limit")
 	refuseEmpty(cmd, "dns", "dns-record", "remove-dns-record", "controller-time", "switch-ports", "bmc-write")
 	refuseEmpty(cmd, "bios-write", "dashboard-lock")
 }
@@ -83,6 +87,7 @@ func (s *serviceFlags) change(cmd *cobra.Command, p *api.Patch) (fields []fieldC
 		{"repair-at-once", "repair.at_once"},
 		{"repair-per-day", "repair.per_day"},
 		{"repair-after", "repair.after"},
+		{"outdated-after", "outdated_after"},
 	} {
 		if cmd.Flags().Changed(f.flag) {
 			fields = append(fields, fieldChange{f.flag, f.field, cmd.Flag(f.flag).Value.String()})
@@ -124,5 +129,8 @@ func addLimits(t *table, s fleet.Limits) {
 	}
 	if r := s.Repair; r != (fleet.RepairLimits{}) {
 		t.add("repairs", fmt.Sprintf("%d at once, %d a day for each node, after %s", r.Concurrent(), r.Daily(), r.Delay()))
+	}
+	if s.OutdatedAfter != "" {
+		t.add("outdated after", s.OutdatedAfter)
 	}
 }
