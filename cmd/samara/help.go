@@ -79,7 +79,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 			{"Root's SSH keys", "ssh-key remove-ssh-key"},
 			{"Image distribution", "*-upload pause-* image-hash"},
 			{"DNS and time", "dns* *-dns-forward remove-dns-record controller-time"},
-			{"New machines and BMCs", "switch-ports bmc-write bios-write"},
+			{"New machines and BMCs", "switch-ports bmc-check bmc-write bios-write"},
 			{"Power and repairs", "max-starting repair-*"},
 			{"Dashboard", "dashboard-lock"},
 		}

@@ -22,6 +22,7 @@ With --controller-time on, nodes take their time from the controllers.
 of a node: with confirm it becomes that node when you confirm it, and with auto
 by itself.
 
+With --bmc-check on, controllers check each BMC about once a day.
 With --bmc-write on, nodes that have bmc.write configure their BMCs at boot.
 With --bios-write on, "samara rollout start" may write BIOS settings.
 
@@ -53,6 +54,7 @@ func (s *serviceFlags) add(cmd *cobra.Command) {
 	f.String("switch-ports", "", "whether switch ports identify new machines: `off|confirm|auto`")
 	f.String("bmc-write", "", "whether nodes with bmc.write configure their BMCs: `on|off`")
 	f.String("bios-write", "", "whether rollouts may write BIOS settings: `on|off`")
+	f.String("bmc-check", "", "whether controllers check once a day that each BMC answers: `on|off`")
 	f.String("dashboard-lock", "", "whether the dashboard refuses to change the configuration: `on|off`")
 	f.String("max-starting", "", "`number` of machines that operations start at a time; 0 for no limit")
 	f.String("repair-at-once", "", "`number` of nodes that repairs restart at the same time; default: 2")
@@ -60,7 +62,7 @@ func (s *serviceFlags) add(cmd *cobra.Command) {
 	f.String("repair-after", "", "`duration` for which a node must have been broken before its repair; default: 2m")
 	f.String("outdated-after", "", "`duration` for which nodes may run an old image, such as 14d; default: no limit")
 	refuseEmpty(cmd, "dns", "dns-record", "remove-dns-record", "controller-time", "switch-ports", "bmc-write")
-	refuseEmpty(cmd, "bios-write", "dashboard-lock")
+	refuseEmpty(cmd, "bios-write", "bmc-check", "dashboard-lock")
 }
 
 // checkRepairLimits refuses a 0, which looks as if it stopped repairs, but would be stored as "not set".
@@ -82,6 +84,7 @@ func (s *serviceFlags) change(cmd *cobra.Command, p *api.Patch) (fields []fieldC
 		{"switch-ports", "switch_ports"},
 		{"bmc-write", "bmc_write"},
 		{"bios-write", "bios_write"},
+		{"bmc-check", "bmc_check"},
 		{"dashboard-lock", "dashboard_lock"},
 		{"max-starting", "max_starting"},
 		{"repair-at-once", "repair.at_once"},
@@ -117,6 +120,7 @@ func addServices(t *table, s fleet.Services) {
 	t.addEach("dns record", s.DNS.Records)
 	t.add("controller time", onOff(s.ControllerTime))
 	t.add("switch ports", string(cmp.Or(s.SwitchPorts, fleet.SwitchPortsOff)))
+	t.add("bmc check", onOff(s.BMCCheck))
 	t.add("bmc write", onOff(s.BMCWrite))
 	t.add("bios write", onOff(s.BIOSWrite))
 	t.add("dashboard lock", onOff(s.DashboardLock))

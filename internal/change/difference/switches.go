@@ -38,6 +38,8 @@ func SwitchesOff(overlayVersion int, disks bool, s fleet.Services) []Switch {
 			"They partition and format disks, and erase what a wipe setting covers.")
 	add(s.BMCWrite, "bmc_write", switchOnBMCWrite,
 		"At each boot, nodes that have bmc.write set the address, VLAN, user and password of their BMCs.")
+	add(s.BMCCheck, "bmc_check", "samara cluster set --bmc-check on",
+		"Controllers log in to each BMC about once a day, and report those that do not answer or refuse the login.")
 	add(s.BIOSWrite, "bios_write", "samara cluster set --bios-write on",
 		"Rollouts that somebody starts with --bios write BIOS settings. A new cluster has this switch off too.")
 	add(s.DNS.Serve, "dns.serve", "samara cluster set --dns on",
