@@ -77,7 +77,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 	case "samara cluster set":
 		headings = []heading{
 			{"Root's SSH keys", "ssh-key remove-ssh-key"},
-			{"Image distribution", "*-upload pause-* image-hash"},
+			{"Images", "*-upload pause-* image-hash outdated-after"},
 			{"DNS and time", "dns* *-dns-forward remove-dns-record controller-time"},
 			{"New machines and BMCs", "switch-ports bmc-check bmc-write bios-write"},
 			{"Power and repairs", "max-starting repair-*"},
