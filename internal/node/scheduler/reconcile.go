@@ -37,6 +37,9 @@ type View struct {
 	Unknown map[string]bool // the nodes that their scheduler does not know
 	Waits   []Wait          // what a scheduler knows of the nodes that operations wait for
 
+	// Jobs are those of the nodes that operations are draining, by node. The job that may take longest is the first.
+	Jobs map[string][]Job
+
 	Failures map[fleet.Scheduler]string // why a scheduler did not answer, or did not do what it was asked
 	Statuses Statuses                   // for the problems of all controllers
 }
@@ -97,7 +100,7 @@ func (r *Reconciler) View() View {
 // Step makes a round if one is due. Call it about once a second. The error is also in the View.
 func (r *Reconciler) Step(ctx context.Context) error {
 	// The time is read before the state, so the round respects every change that was made before View.At.
-	view := View{At: r.Now(), Nodes: map[string]Node{}, Unknown: map[string]bool{}}
+	view := View{At: r.Now(), Nodes: map[string]Node{}, Unknown: map[string]bool{}, Jobs: map[string][]Job{}}
 	state := r.State()
 	if view.At.Before(r.rest) {
 		return nil
@@ -201,6 +204,9 @@ func (r *Reconciler) reconcile(
 	}
 	if e, evicts := s.(Evicter); evicts {
 		err = errors.Join(err, evict(ctx, e, nodes, orders.Turns, view))
+	}
+	if l, lists := s.(JobLister); lists {
+		view.addJobs(l, nodes, orders.Turns)
 	}
 	return len(drains)+len(returns) > 0, err
 }

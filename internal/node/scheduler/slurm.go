@@ -36,6 +36,8 @@ type Slurm struct {
 	State func() fleet.State
 
 	admin atomic.Bool // Slurm has accepted this user as an administrator, and no command has failed since
+
+	jobs atomic.Pointer[map[string][]Job] // by node, from the last call of Nodes
 }
 
 // Nodes implements Scheduler.
@@ -48,19 +50,28 @@ func (s *Slurm) Nodes(ctx context.Context) (map[string]Node, error) {
 		return nil, err
 	}
 	// A node whose jobs are suspended is IDLE. Jobs are read last, so that none is missed that started before a drain.
-	jobs, err := s.run(ctx, "squeue", "--local", "--all", "--noheader", "--format=%N")
+	out, err := s.run(ctx, "squeue", "--local", "--all", "--noheader", "--format="+jobFormat)
 	if err != nil {
 		return nil, err
 	}
-	busy, err := parseJobNodes(jobs)
+	listed, err := parseJobs(out)
 	if err != nil {
 		return nil, err
 	}
-	nodes := make(map[string]Node, len(shown))
+	nodes, jobs := make(map[string]Node, len(shown)), make(map[string][]Job, len(listed))
 	for name, n := range shown {
-		nodes[name] = n.node(busy[n.name])
+		nodes[name], jobs[name] = n.node(len(listed[n.name]) > 0), listed[n.name]
 	}
+	s.jobs.Store(&jobs)
 	return nodes, nil
+}
+
+// Jobs implements JobLister.
+func (s *Slurm) Jobs(node string) []Job {
+	if jobs := s.jobs.Load(); jobs != nil {
+		return (*jobs)[node]
+	}
+	return nil
 }
 
 // Drain implements Scheduler.

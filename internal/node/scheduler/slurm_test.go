@@ -69,7 +69,7 @@ func fakeSlurm(t *testing.T, cases string) (commands func() string) {
 		}
 		return strings.NewReplacer("scontrol --local --all --future show nodes", "show", "scontrol update nodename=",
 			"",
-			"squeue --local --all --noheader --format=%N", "squeue", "\n", "; ").Replace(string(log))
+			"squeue --local --all --noheader --format="+jobFormat, "squeue", "\n", "; ").Replace(string(log))
 	}
 }
 

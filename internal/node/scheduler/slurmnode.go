@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 const (
@@ -99,21 +100,33 @@ func parseState(state string) []string {
 	return strings.FieldsFunc(state, func(r rune) bool { return r == '+' || r == '$' })
 }
 
-// parseJobNodes returns the nodes in the host lists that squeue prints, one for each job.
-func parseJobNodes(out string) (map[string]bool, error) {
-	busy := map[string]bool{}
-	items := hostlistItem.FindAllString(out, -1)
-	slices.Sort(items)
-	for _, item := range slices.Compact(items) {
-		names, err := expandNames(item)
-		if err != nil {
-			return nil, fmt.Errorf("squeue printed the nodes %.80q; check that it is Slurm's: %w", item, err)
+// jobFormat has squeue print the nodes, id, state, end and user of each job. It leaves out the name: users choose that
+// freely, and squeue prints its line breaks, so it could forge the lines of other jobs.
+const jobFormat = "%N|%i|%T|%e|%u"
+
+// parseJobs returns the jobs that squeue prints in jobFormat, by NodeName. A pending job has no nodes.
+func parseJobs(out string) (map[string][]Job, error) {
+	jobs := map[string][]Job{}
+	for line := range strings.SplitSeq(out, "\n") {
+		var fields [5]string
+		copy(fields[:], strings.SplitN(line, "|", len(fields)))
+		job := Job{ID: fields[1], State: strings.ToLower(fields[2]), Owner: fields[4]}
+		// Without a time limit, the end is NONE. That of a suspended job moves once the job is resumed.
+		end, err := strconv.ParseInt(fields[3], 10, 64)
+		if err == nil && (job.State == jobRunning || job.State == "configuring") {
+			job.Ends = time.Unix(end, 0).UTC()
 		}
-		for _, name := range names {
-			busy[name] = true
+		for _, item := range hostlistItem.FindAllString(fields[0], -1) {
+			names, err := expandNames(item)
+			if err != nil {
+				return nil, fmt.Errorf("squeue printed the nodes %.80q; check that it is Slurm's: %w", item, err)
+			}
+			for _, name := range names {
+				jobs[name] = append(jobs[name], job)
+			}
 		}
 	}
-	return busy, nil
+	return jobs, nil
 }
 
 func firstWord(s string) string {

@@ -124,14 +124,14 @@ func TestOutputThatIsNotUnderstoodIsAnError(t *testing.T) {
 		}
 	}
 	for _, out := range []string{"n[1-", "n[1-3,...", "r[1-1000]n[1-1000]"} {
-		if nodes, err := parseJobNodes(out); err == nil {
+		if nodes, err := parseJobs(out); err == nil {
 			t.Errorf("%q: got %v, want an error", out, nodes)
 		}
 	}
 }
 
 func TestJobsAreFoundOnAllNamesThatSlurmAllows(t *testing.T) {
-	busy, err := parseJobNodes("\nGPU_[1,3],n[08-09,11]\n\nm7,r[1-2]n[5-6].example\nm7\n")
+	busy, err := parseJobs("\nGPU_[1,3],n[08-09,11]\n\nm7,r[1-2]n[5-6].example\nm7\n")
 	want := "GPU_1 GPU_3 m7 n08 n09 n11 r1n5.example r1n6.example r2n5.example r2n6.example"
 	if got := strings.Join(slices.Sorted(maps.Keys(busy)), " "); err != nil || got != want {
 		t.Errorf("got %v and %v, want %v", got, err, want)
