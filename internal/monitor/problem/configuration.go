@@ -93,32 +93,6 @@ func keysOld(f Facts) []finding {
 	return old.of(nil)
 }
 
-func rolloutPaused(f Facts) (all []finding) {
-	for r := range f.State.Rollouts() {
-		if r.State == fleet.RolloutPaused {
-			what := fmt.Sprintf("rollout %s is paused: %s", r.Name, r.Reason)
-			fix := fmt.Sprintf("samara rollout resume %s, or samara rollout abort %s", r.Name, r.Name)
-			if len(r.Flashing()) > 0 { // a plain abort is refused
-				fix = fmt.Sprintf("samara rollout resume %s; if a machine does not come back from its firmware update: "+
-					"samara rollout abort %s --force", r.Name, r.Name)
-			}
-			all = append(all, report(r.Name, what, fix).of(slices.Collect(maps.Keys(r.Failed)))...)
-		}
-	}
-	return all
-}
-
-func rolloutBlocked(f Facts) (all []finding) {
-	for _, r := range f.Rollouts {
-		if r.Blocked != "" && r.Wave() > 0 {
-			what := fmt.Sprintf("rollout %s waits: %s", r.Name, r.Blocked)
-			fix := "it goes on once a node of its first waves is ready with the target; or: samara rollout abort " + r.Name
-			all = append(all, report(r.Name, what, fix).of(r.Waves[0])...)
-		}
-	}
-	return all
-}
-
 // rolledBackFor is how long a rollout that was rolled back is a problem.
 const rolledBackFor = 24 * time.Hour
 

@@ -103,10 +103,10 @@ func Kinds() []Kind {
 		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years, or from the future.", everywhere, keysOld},
-		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, rolloutPaused},
+		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, paused(fleet.ObjectRollout)},
 		{"rollout-blocked", Warning, "A rollout waits, and none of its canaries runs.", everywhere, rolloutBlocked},
 		{"rollout-rolled-back", Warning, "A rollout was rolled back in the last day.", everywhere, rolloutRolledBack},
-		{"operation-paused", Warning, "Another operation waits for a decision.", everywhere, operationPaused},
+		{"operation-paused", Warning, "Another operation waits for a decision.", everywhere, paused(fleet.ObjectOperation)},
 		{"operation-blocked", Warning, "An operation waits for a budget, a profile or a scheduler, and only a person " +
 			"can help.", everywhere, operationBlocked},
 		{"cluster-stopped", Warning, "The cluster is stopped, and its nodes take no jobs.", everywhere, clusterStopped},

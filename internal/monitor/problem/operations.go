@@ -12,27 +12,51 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-// This file has the checks of maintenance, repairs, and other operations than rollouts.
+// This file has the checks of operations, maintenance and repairs.
 
-func operationPaused(f Facts) (all []finding) {
-	for one := range f.State.Operations() {
-		if one.State == fleet.RolloutPaused && !rollout.KindOf(one).IsRollout {
-			what := fmt.Sprintf("operation %s is paused: %s", one.Name, one.Reason)
-			fix := fmt.Sprintf("samara operation resume %s, or samara operation abort %[1]s", one.Name)
+// paused returns the check for the paused operations with a fleet.Rollout.Noun.
+func paused(noun string) func(Facts) []finding {
+	return func(f Facts) (all []finding) {
+		for one := range f.State.Operations() {
+			if one.State != fleet.RolloutPaused || one.Noun() != noun {
+				continue
+			}
+			what := fmt.Sprintf("%s %s is paused: %s", noun, one.Name, one.Reason)
+			fix := "samara %s resume %s, or samara %[1]s abort %[2]s"
+			if len(one.Flashing()) > 0 { // a plain abort is refused
+				fix = "samara %s resume %s; if a machine does not come back from its firmware update: " +
+					"samara %[1]s abort %[2]s --force"
+			}
+			fix = fmt.Sprintf(fix, noun, one.Name)
 			all = append(all, report(one.Name, what, fix).of(slices.Collect(maps.Keys(one.Failed)))...)
+		}
+		return all
+	}
+}
+
+// blocked returns the finding for an operation that waits for a reason. until says when it goes on.
+func blocked(one rollout.RolloutView, reason, until string) finding {
+	return report(one.Name, fmt.Sprintf("%s %s waits: %s", one.Noun(), one.Name, reason),
+		fmt.Sprintf("it goes on by itself once %s; or: samara %s abort %s", until, one.Noun(), one.Name))
+}
+
+// rolloutBlocked is only about canaries.
+func rolloutBlocked(f Facts) (all []finding) {
+	for _, one := range f.Rollouts {
+		if one.Blocked != "" && one.Wave() > 0 {
+			const until = "a node of its first waves is ready with the target"
+			all = append(all, blocked(one, one.Blocked, until).of(one.Waves[0])...)
 		}
 	}
 	return all
 }
 
-// operationBlocked includes rollouts. rolloutBlocked is only about their canaries.
+// operationBlocked includes rollouts.
 func operationBlocked(f Facts) (all []finding) {
 	for _, one := range f.Rollouts {
 		if one.Stalled != "" {
-			what := fmt.Sprintf("%s %s waits: %s", one.Noun(), one.Name, one.Stalled)
-			fix := "it goes on by itself once that is fixed; to go on without some nodes: samara operation skip NODES; " +
-				"or: samara operation abort " + one.Name
-			all = append(all, report(one.Name, what, fix))
+			const until = "that is fixed; to go on without some nodes: samara operation skip NODES"
+			all = append(all, blocked(one, one.Stalled, until))
 		}
 	}
 	return all
