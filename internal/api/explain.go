@@ -40,7 +40,9 @@ func (h ExplainHandler) explain(ctx context.Context, r *Request, _ None) (explai
 	if err != nil {
 		return explain.Explanation{}, err
 	}
-	return h.View.Explain(ctx, r.State, n.Name, r.may(operators))
+	e, err := h.View.Explain(ctx, r.State, n.Name, r.may(operators))
+	e.Problems = r.withRights(e.Problems)
+	return e, err
 }
 
 func (h ExplainHandler) provenance(_ context.Context, r *Request, _ None) ([]fleet.Provenance, error) {

@@ -78,7 +78,8 @@ type OverviewSelection struct {
 	Error    string   `json:"error,omitempty"` // why it is not applied
 }
 
-// An OverviewProblem is a Problem with only the first of its nodes.
+// An OverviewProblem is a Problem with only the first of its nodes. If it has more, its remedies lack their commands
+// and bodies, which GET /v1/problems has.
 type OverviewProblem struct {
 	problem.Problem
 	NodeCount int    `json:"node_count"`
@@ -116,7 +117,7 @@ func (h *OverviewHandler) overview(w http.ResponseWriter, r *Request) error {
 			lines.write(OverviewLine{Time: snapshot.Time, Error: encodeError(err)})
 			return nil
 		}
-		now := snapshot.limitedTo(limit).pictureFor(c.may(operators), r.Param(selectParam))
+		now := snapshot.limitedTo(limit).pictureFor(c, r.Param(selectParam))
 		lines.write(now.since(sent))
 		sent = now
 		_ = retry.Sleep(ctx, time.Until(snapshot.staleAt))

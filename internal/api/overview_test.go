@@ -24,7 +24,7 @@ type follower struct {
 func (f *follower) next(t testing.TB, selection string) string {
 	t.Helper()
 	f.latestSnapshot = f.server.overview.nextSnapshot(t.Context(), f.latestSnapshot)
-	now := f.latestSnapshot.pictureFor(false, selection)
+	now := f.latestSnapshot.pictureFor(caller{}, selection)
 	line := now.since(f.sent)
 	f.sent = now
 	for _, g := range line.Cells {

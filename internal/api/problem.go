@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -91,7 +92,26 @@ func (h ProblemHandler) listProblems(ctx context.Context, r *Request, _ None) ([
 	if err != nil {
 		return nil, err
 	}
-	return h.View.Problems(ctx, r.State).Problems(q), nil
+	return r.withRights(h.View.Problems(ctx, r.State).Problems(q)), nil
+}
+
+// withRights sets Allowed in the remedies of some problems, and returns the problems.
+func (r *Request) withRights(all []Problem) []Problem {
+	for i, p := range all {
+		all[i].Remedies = r.judge(r.State, p.Remedies)
+	}
+	return all
+}
+
+// judge returns a copy of remedies that says which of them the caller may use.
+func (c caller) judge(state fleet.State, remedies []problem.Remedy) []problem.Remedy {
+	remedies = slices.Clone(remedies)
+	for i, r := range remedies {
+		a := access.Action{Role: r.Role, Scoped: !r.WholeCluster, Edits: r.Edits, Nodes: r.OtherNodes}
+		_, err := access.Decide(state, c.accessUser(), a)
+		remedies[i].Allowed = err == nil
+	}
+	return remedies
 }
 
 func (h ProblemHandler) listSilences(_ context.Context, r *Request, _ None) ([]fleet.Silence, error) {

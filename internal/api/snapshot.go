@@ -107,6 +107,11 @@ func briefProblems(all []Problem) []OverviewProblem {
 		if folded := hostlist.Fold(p.Nodes); len(folded) <= maxSelect {
 			brief[i].Select = folded
 		}
+		if len(p.Nodes) > maxProblemNodes {
+			for at := range p.Remedies {
+				p.Remedies[at].Command, p.Remedies[at].Body = "", nil
+			}
+		}
 	}
 	return brief
 }
@@ -177,10 +182,14 @@ func (s snapshot) limitedTo(limit access.Limit) snapshot {
 }
 
 // pictureFor returns what one client gets to see. An empty text selects all nodes.
-func (s snapshot) pictureFor(secrets bool, text string) picture {
+func (s snapshot) pictureFor(c caller, text string) picture {
 	p := s.picture
-	if secrets {
+	if c.may(operators) {
 		p.Problems = s.secretProblems
+	}
+	p.Problems = slices.Clone(p.Problems)
+	for i, one := range p.Problems {
+		p.Problems[i].Remedies = c.judge(s.state, one.Remedies)
 	}
 	if text == "" {
 		return p

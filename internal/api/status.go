@@ -136,7 +136,9 @@ type BootServices struct {
 }
 
 func (h StatusHandler) status(ctx context.Context, r *Request, _ None) (Status, error) {
-	return h.statusOf(ctx, r.State, r.Limit, r.may(operators)), nil
+	st := h.statusOf(ctx, r.State, r.Limit, r.may(operators))
+	st.Problems, st.Silenced = r.withRights(st.Problems), r.withRights(st.Silenced)
+	return st, nil
 }
 
 // statusOf returns the status of the nodes of a limit. With secrets, the reasons of problems may reveal some.

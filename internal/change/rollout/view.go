@@ -37,6 +37,8 @@ type RolloutView struct {
 	Limits  []string `json:"limits,omitempty"`  // the budgets, order and pace of its nodes, until it has ended
 	Moves   []string `json:"moves,omitempty"`   // the changes of schedulers; only before the first wave
 
+	StalledNodes []string `json:"-"` // that wait for the reason in Stalled
+
 	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
 
 	// Omitted are the nodes that an order has taken from it, with the reason. Those of the waves so far are in Skipped

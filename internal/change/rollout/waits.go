@@ -49,6 +49,10 @@ func (c Cluster) addStages(view *RolloutView) {
 				if reason := ruleOf(stage).explain(&reasons, node, i); reason != "" {
 					waits[reason] = append(waits[reason], node)
 				}
+				if reasons.lasting != "" && (reasons.last == reasons.lasting || reasons.scheduled[node].Obstacle != "") {
+					view.StalledNodes = append(view.StalledNodes, node)
+				}
+				reasons.last = ""
 			}
 		}
 	}
@@ -77,6 +81,7 @@ type explainer struct {
 
 	texts   map[obstacle]string
 	lasting string // the first of them that only a person can remove
+	last    string // the one that was explained last
 }
 
 // because returns a stageRule.explain that is always the same.
@@ -192,7 +197,8 @@ func (e *explainer) explain(o obstacle) string {
 			e.lasting = cmp.Or(e.lasting, text)
 		}
 	}
-	return e.texts[o]
+	e.last = e.texts[o]
+	return e.last
 }
 
 // Forecast returns a warning if a planned operation could not begin now, and only a person could change that.

@@ -33,9 +33,8 @@ func bmcPoolFull(f Facts) (all []finding) {
 		if _, free := f.State.FreeBMCAddress(n, f.Now, nil); !free {
 			what := fmt.Sprintf("the BMC pool %s of network %s is full, and has no address for %s",
 				n.BMCPool, n.Name, phrase.Count(waiting, "machine"))
-			fix := "samara node unknown lists them; to enlarge the pool: samara network set " + n.Name +
-				" --bmc-pool FIRST-LAST"
-			all = append(all, report(n.Name, what, fix))
+			fix := "{command} lists them; to enlarge the pool: samara network set " + n.Name + " --bmc-pool FIRST-LAST"
+			all = append(all, report(n.Name, what, fix, unknownMachines))
 		}
 	}
 	return all

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -44,7 +45,8 @@ func FindStored(s fleet.State, nodes iter.Seq[fleet.Node]) Stored {
 		found.BMCWriteOff = rules.NodesWithBMCWrite(nodes)
 	}
 	for o, names := range rules.BMCOmissions(s, nodes) {
-		found.bmcs = append(found.bmcs, report("", nodestate.Names+": "+o.What, o.Fix(nodestate.Names)).of(names)...)
+		one := report("", nodestate.Names+": "+o.What, o.Fix(nodestate.Names), leaveBMC)
+		found.bmcs = append(found.bmcs, one.of(names)...)
 	}
 	return found
 }
@@ -99,9 +101,8 @@ const rolledBackFor = 24 * time.Hour
 func rolloutRolledBack(f Facts) (all []finding) {
 	for r := range f.State.Rollouts() {
 		if r.State == fleet.RolloutAborted && r.Reason != "" && f.Now.Sub(r.Ended).Abs() < rolledBackFor {
-			fix := fmt.Sprintf("samara rollout report %s shows why; once you know: "+
-				"samara problem silence rollout-rolled-back --subject %s --for 24h --reason REASON", r.Name, r.Name)
-			one := report(r.Name, fmt.Sprintf("rollout %s was rolled back: %s", r.Name, r.Reason), fix)
+			one := report(r.Name, fmt.Sprintf("rollout %s was rolled back: %s", r.Name, r.Reason),
+				"{command} shows why; once you know: {command}", always(reportOf(r)), dismiss("rollout-rolled-back", r.Name))
 			one.since = r.Ended
 			all = append(all, one.of(slices.Collect(maps.Keys(r.Failed)))...)
 		}
@@ -126,11 +127,11 @@ func held(state fleet.State, nodes []string) []finding {
 	if len(nodes) == 0 {
 		return nil
 	}
-	fix := "samara rollout start --revision latest {nodes}"
+	fix, remedies := nextCommand, []remedy{rollOut("Roll out", rollout.RolloutRequest{Revision: "latest"})}
 	if !slices.ContainsFunc(nodes, func(node string) bool { return state.Moves(node, state) }) {
-		fix += ", or without waves: samara node unhold {nodes}"
+		fix, remedies = fix+", or without waves: {command}", append(remedies, unhold)
 	}
-	return report("", nodestate.Names+": held at an earlier configuration", fix).of(nodes)
+	return report("", nodestate.Names+": held at an earlier configuration", fix, remedies...).of(nodes)
 }
 
 // HeldWarning returns the warning of a change that some nodes do not get, because they are held.
@@ -143,12 +144,13 @@ func settingInvalid(f Facts) (all []finding) {
 	for _, v := range f.Survey.violations {
 		name := v.Object.Name
 		if v.Object.Kind == fleet.ObjectProfile {
-			all = append(all, report(name, v.String(), "samara profile edit "+name))
+			edit := clusterPage("Open the profile", "profiles/"+name, "profile", "edit", name)
+			all = append(all, report(name, v.String(), nextCommand, edit))
 			continue
 		}
 		fix := "samara node edit {nodes}"
 		if v.Field == "name" {
-			fix = "samara node rename {nodes} NAME"
+			fix = "samara node rename {node} NAME"
 		}
 		v.Object.Name = nodestate.Names
 		all = append(all, report("", v.String(), fix).of([]string{name})...)
@@ -161,7 +163,7 @@ func slurmMemory(f Facts) []finding {
 		return nil
 	}
 	what, fix := rules.SlurmMemoryProblem(nodeRange, nodestate.Names)
-	return report("", what, fix).of(f.Survey.slurmMemory)
+	return report("", what, fix, fillHardware).of(f.Survey.slurmMemory)
 }
 
 func filesBroken(f Facts) (all []finding) {

@@ -264,7 +264,7 @@ func diskLow(f Facts) (all []finding) {
 	for image := range f.State.Images() {
 		versions = append(versions, image.Versions...)
 	}
-	const fix = "delete image versions that no node uses (samara image list): samara image delete IMAGE:VERSION; " +
+	const fix = "delete image versions that no node uses ({command}): samara image delete IMAGE:VERSION; " +
 		"their space is free after --keep-blobs, by default 10 min; or give it a larger disk"
 	for _, c := range f.Controllers {
 		self, disk := c.ID == f.Self.ID, "controller "+c.ID
@@ -274,23 +274,23 @@ func diskLow(f Facts) (all []finding) {
 		switch {
 		case !c.Alive || c.Suspended != "":
 		case self && f.Self.NoImports != nil:
-			all = append(all, report(c.ID, "images cannot be imported: "+f.Self.NoImports.Error(), fix))
+			all = append(all, report(c.ID, "images cannot be imported: "+f.Self.NoImports.Error(), fix, images))
 		case c.DiskSize > 0 && c.DiskFree < WantedSpace(versions):
 			what := fmt.Sprintf("only %d MiB are free on the disk of %s: new images may not fit (the largest takes %d MiB)",
 				c.DiskFree>>20, disk, largestRoot(versions)>>20)
-			all = append(all, report(c.ID, what, fix))
+			all = append(all, report(c.ID, what, fix, images))
 		}
 	}
 	return all
 }
 
 func loadersMissing(f Facts) (all []finding) {
-	const fix = "add or replace the loaders; for machines that run with Secure Boot off: " +
-		"samara node set {nodes} --secure-boot=false"
+	const fix = "add or replace the loaders; for machines that run with Secure Boot off: {command}"
+	switchOff := set("Boot without Secure Boot", "secure_boot", "false")
 	byName := func(a, b fleet.ImageRef) int { return cmp.Compare(a.String(), b.String()) }
 	for _, image := range slices.SortedFunc(maps.Keys(f.Self.Loaders), byName) {
 		what := fmt.Sprintf("%s cannot boot %s with secure_boot: %v", nodeRange, image, f.Self.Loaders[image])
-		all = append(all, report(image.String(), what, fix).of(f.Nodes.SecureBoot[image])...)
+		all = append(all, report(image.String(), what, fix, switchOff).of(f.Nodes.SecureBoot[image])...)
 	}
 	return all
 }

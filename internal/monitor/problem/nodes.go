@@ -8,92 +8,122 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // The fixes of conditions of nodes. Most reasons name the remedy for their own cause, which these complete.
 const (
-	fixImage       = "choose an image and a kernel that samara image list shows, or import the image"
+	fixImage       = "choose an image and a kernel that {command} shows, or import the image"
 	fixFailing     = "fix the reported error; the node retries by itself"
-	fixRefused     = "boot it again once its jobs have ended, on the node itself or with: samara power cycle {nodes}"
-	fixStuck       = "fix the reported error, then reset the machine: samara power cycle {nodes}"
+	fixRefused     = "boot it again once its jobs have ended, on the node itself or with: {command}"
+	fixStuck       = "fix the reported error, then reset the machine: {command}"
 	fixQuarantined = "repair the node, or correct what it must pass"
-	fixSilent      = "samara node logs {node} shows its last lines; check its power and its link to the controllers; " +
-		"to boot it again: samara power cycle {nodes}" + silentLasts
-	fixTogether = "check their switches, cooling and power: samara power status {nodes}; " +
-		"to boot them again: samara power cycle {nodes}" + silentLasts
-	fixPanicked = "samara console {node} --log shows the trace, and samara node logs {node} the lines before it; " +
-		"to boot it again: samara power cycle {nodes}"
-	fixFlapping = "samara node logs {node} --boot -1 shows how the last boot ended, and samara node sensors {nodes} " +
-		"the events of its BMC; the problem ends within an hour of the last reboot, or with: samara power off {nodes}"
-	silentLasts = "; the problem also ends after a day, or with: samara power off {nodes}"
-	fixDegraded = "repair it on the node, which notices that by itself; to retry network mounts now: " +
-		"samara node refresh {nodes}; or boot it again: samara reboot {nodes}"
-	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
-	fixBMC      = "fix the reported error; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
-		"to leave the BMC as it is: samara node set {nodes} --bmc-write=false"
+	fixSilent      = "{command} shows its last lines; check its power and its link to the controllers; " +
+		"to boot it again: {command}" + silentLasts
+	fixTogether = "check their switches, cooling and power: {command}; if they are off: {command}; " +
+		"if they are on and hang: {command}" + silentLasts
+	fixPanicked = "{command} shows the trace, and {command} the lines before it; to boot it again: {command}"
+	fixFlapping = "{command} shows how the last boot ended, and samara node sensors {nodes} " +
+		"the events of its BMC; the problem ends within an hour of the last reboot, or with: {command}"
+	silentLasts = "; the problem also ends after a day, or with: {command}"
+	fixDegraded = "repair it on the node, which notices that by itself; to retry network mounts now: {command}; " +
+		"or boot it again: {command}"
+	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: {command}"
+	fixBMC      = "fix the reported error; the node retries for ten minutes or more, or: {command}; " +
+		"to leave the BMC as it is: {command}"
 	fixStale     = "correct the overlay; the node then fetches its files by itself"
-	fixAgent     = "samara reboot {nodes}"
-	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"
+	fixMAC       = "correct the node's MAC address; {command} lists the machines that ask"
 	fixDHCP      = "correct the other server, then boot the node again; the problem ends 30 min after its last occurrence"
-	fixUserPorts = "correct the image, then: samara reboot {nodes}"
+	fixUserPorts = "correct the image, then: {command}"
 	fixWipe      = "repair the disk, order another wipe and reboot: samara node wipe {nodes}" + orCancelWipe
-	fixPostponed = "once the controllers have a quorum: samara reboot {nodes}; " +
+	fixPostponed = "once the controllers have a quorum: {command}; " +
 		"if that does not help, confirm the disks again: samara node wipe {nodes}" + orCancelWipe
-	orCancelWipe = "; to keep the data: samara node wipe {nodes} --cancel"
-	fixSwarm     = "open the port in the firewalls; the problem ends with the next boot: samara reboot {nodes}"
+	orCancelWipe = "; to keep the data: {command}"
+	fixSwarm     = "open the port in the firewalls; the problem ends with the next boot: {command}"
 )
 
 const fixWrongPort = "correct the cabling and reboot the node; or, if the machine belongs there, correct the " +
 	"switch_port of both nodes: samara node set {nodes} --switch-port PORT"
 
-const fixNewMachine = "confirm the machine with that command, or switch it off; " +
-	"samara node unknown lists all such machines"
+const fixNewMachine = "confirm the machine with that command, or switch it off; {command} lists all such machines"
 
 const (
 	fixNotAdmitted = "fix the reported error; the machine retries by itself, " +
 		"and samara node attest {nodes} has the details"
-	fixNotAttested = "fix the reported error, and boot it again: samara reboot {nodes}"
-	fixFirmware    = "if you have updated the firmware or changed a card: samara node attest {nodes} --accept-firmware"
+	fixNotAttested = "fix the reported error, and boot it again: {command}"
+	fixFirmware    = "if you have updated the firmware or changed a card: {command}"
 	fixSecureBoot  = "switch Secure Boot on in the firmware's setup; if it is on there, run mokutil --enable-validation " +
 		"on the node; then boot it again"
 )
 
 const (
-	fixMismatch = "samara node hardware {nodes} --baseline shows all differences; correct the baseline, or the " +
-		"machines: for firmware with the flag --firmware of a rollout, and for BIOS settings with: " +
-		"samara rollout start --bios {nodes}"
-	fixUnchecked = "correct the baseline or the access to the BMC, then: samara node hardware {nodes} --refresh"
-	fixPending   = "if they are wanted, reboot by the firmware; otherwise discard them in the BMC, then: " +
-		"samara node hardware {nodes} --refresh"
+	fixMismatch  = "samara node hardware {nodes} --baseline shows all differences; correct the baseline, or "
+	fixUnchecked = "correct the baseline or the access to the BMC, then: {command}"
+	fixPending   = "if they are wanted, reboot by the firmware: {command}; " +
+		"otherwise discard them in the BMC, then: {command}"
 )
 
 // nodes returns the check for conditions of one cause.
-func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
-	return func(f Facts) []finding { return ofConditions(f.Nodes.Lasting(cause), fix) }
+func nodes(cause nodestate.Cause, fix string, remedies ...remedy) func(Facts) []finding {
+	return func(f Facts) []finding { return ofConditions(f.Nodes.Lasting(cause), fix, remedies...) }
 }
 
 func nodeFailing(f Facts) []finding {
-	return append(nodes(nodestate.Failing, fixFailing)(f), nodes(nodestate.Refused, fixRefused)(f)...)
+	return append(nodes(nodestate.Failing, fixFailing, logs)(f), nodes(nodestate.Refused, fixRefused, powerCycle)(f)...)
 }
 
 func attestationFailed(f Facts) []finding {
-	return append(nodes(nodestate.NotAdmitted, fixNotAdmitted)(f), nodes(nodestate.NotAttested, fixNotAttested)(f)...)
+	all := append(nodes(nodestate.NotAdmitted, fixNotAdmitted)(f),
+		nodes(nodestate.NotAttested, fixNotAttested, reboot)(f)...)
+	for i, one := range all {
+		switch f.Nodes.Offers[one.node].Unaccepted {
+		case nodestate.OtherTPM:
+			all[i].fix = "if you have replaced the board: {command}; otherwise " + one.fix
+			all[i].remedies = append([]remedy{acceptTPM}, one.remedies...)
+		case nodestate.OtherFirmware:
+			all[i].fix = fixFirmware + "; otherwise " + one.fix
+			all[i].remedies = append([]remedy{acceptFirmware}, one.remedies...)
+		}
+	}
+	return all
 }
 
 func wipeFailed(f Facts) []finding {
-	return append(nodes(nodestate.WipeFailed, fixWipe)(f), nodes(nodestate.WipeSkipped, fixPostponed)(f)...)
+	return append(nodes(nodestate.WipeFailed, fixWipe, cancelWipe)(f),
+		nodes(nodestate.WipeSkipped, fixPostponed, reboot, cancelWipe)(f)...)
+}
+
+func baselineMismatch(f Facts) []finding {
+	write := rollOut("Write the BIOS settings", rollout.RolloutRequest{BIOS: true})
+	return append(
+		nodes(nodestate.FirmwareMismatch, fixMismatch+"update the machines with the flag --firmware of a rollout")(f),
+		nodes(nodestate.BIOSMismatch, fixMismatch+"write the BIOS settings: {command}", write)(f)...)
+}
+
+// otherMachines is like nodes, for a cause whose reason proposes an unknown machine for the node.
+func otherMachines(cause nodestate.Cause, fix string) func(Facts) []finding {
+	return func(f Facts) []finding {
+		all := nodes(cause, fix, unknownMachines)(f)
+		for i, one := range all {
+			if offer := f.Nodes.Offers[one.node]; offer.Interface != "" {
+				field := fleet.FieldPath(fleet.Field{Path: "interfaces.*.mac"}, offer.Interface)
+				all[i].remedies = []remedy{unknownMachines, set("Accept the machine", field, offer.MAC.String())}
+			}
+		}
+		return all
+	}
 }
 
 // ofConditions returns the findings of conditions. Each reason begins with its nodes.
-func ofConditions(conditions []nodestate.Condition, fix string) []finding {
+func ofConditions(conditions []nodestate.Condition, fix string, remedies ...remedy) []finding {
 	all := make([]finding, len(conditions))
 	for i, c := range conditions {
 		if !strings.HasPrefix(c.Pattern, "node "+nodestate.Names) && !strings.HasPrefix(c.Pattern, nodestate.Names+" ") {
 			c.Text, c.Pattern = c.Node+": "+c.Text, nodestate.Names+": "+c.Pattern
 		}
-		all[i] = finding{key: key{node: c.Node}, what: c.Reason, fix: fix, since: c.Since}
+		all[i] = finding{key: key{node: c.Node}, what: c.Reason, fix: fix, since: c.Since, remedies: remedies}
 	}
 	return all
 }
@@ -130,19 +160,19 @@ func nodeDrifted(f Facts) []finding {
 	for i, c := range conditions {
 		names[i] = c.Node
 	}
-	return report("", what, "samara node diff {nodes} shows how; samara node refresh {nodes} repairs them").of(names)
+	return report("", what, "samara node diff {nodes} shows how; {command} repairs them", refresh).of(names)
 }
 
 func wrongMAC(f Facts) []finding {
-	all := ofConditions(f.Nodes.Conditions[nodestate.WrongMAC], fixMAC)
+	all := otherMachines(nodestate.WrongMAC, fixMAC)(f)
 	if f.Nodes.Unclear > 0 {
 		what := fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node", f.Nodes.Unclear)
 		if f.Nodes.Unclear == 1 {
 			what = "a machine asks to boot whose MAC address belongs to no node"
 		}
 		what += ", while nodes on the same network were never seen: is an address mistyped?"
-		const fix = "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC"
-		all = append(all, report("", what, fix))
+		const fix = "{command} lists them; if one is a node: samara node set NAME --mac MAC"
+		all = append(all, report("", what, fix, unknownMachines))
 	}
 	return all
 }
@@ -168,7 +198,9 @@ func peerBanned(f Facts) (all []finding) {
 		}
 		by := phrase.Count(p.BannedBy, "node")
 		one := report(p.Address.String(), name+" sent corrupt data to its peers; banned by "+by, fix+lasts)
-		one.node = p.Node
+		if one.node = p.Node; p.Node != "" {
+			one.remedies = []remedy{powerOff}
+		}
 		all = append(all, one)
 	}
 	return all

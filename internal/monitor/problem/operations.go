@@ -22,13 +22,13 @@ func paused(noun string) func(Facts) []finding {
 				continue
 			}
 			what := fmt.Sprintf("%s %s is paused: %s", noun, one.Name, one.Reason)
-			fix := "samara %s resume %s, or samara %[1]s abort %[2]s"
-			if len(one.Flashing()) > 0 { // a plain abort is refused
-				fix = "samara %s resume %s; if a machine does not come back from its firmware update: " +
-					"samara %[1]s abort %[2]s --force"
+			found := report(one.Name, what, "{command}, or {command}", resume(one), abort(one), statusOf(one))
+			if len(one.Flashing()) > 0 { // a plain abort is refused, and a forced one may ruin a machine
+				fix := fmt.Sprintf("{command}; if a machine does not come back from its firmware update: "+
+					"samara %s abort %s --force", noun, one.Name)
+				found = report(one.Name, what, fix, resume(one), statusOf(one))
 			}
-			fix = fmt.Sprintf(fix, noun, one.Name)
-			all = append(all, report(one.Name, what, fix).of(slices.Collect(maps.Keys(one.Failed)))...)
+			all = append(all, found.of(slices.Collect(maps.Keys(one.Failed)))...)
 		}
 		return all
 	}
@@ -37,7 +37,7 @@ func paused(noun string) func(Facts) []finding {
 // blocked returns the finding for an operation that waits for a reason. until says when it goes on.
 func blocked(one rollout.RolloutView, reason, until string) finding {
 	return report(one.Name, fmt.Sprintf("%s %s waits: %s", one.Noun(), one.Name, reason),
-		fmt.Sprintf("it goes on by itself once %s; or: samara %s abort %s", until, one.Noun(), one.Name))
+		"it goes on by itself once "+until+"; or: {command}", abort(one.Rollout), statusOf(one.Rollout))
 }
 
 // rolloutBlocked is only about canaries.
@@ -56,7 +56,9 @@ func operationBlocked(f Facts) (all []finding) {
 	for _, one := range f.Rollouts {
 		if one.Stalled != "" {
 			const until = "that is fixed; to go on without some nodes: samara operation skip NODES"
-			all = append(all, blocked(one, one.Stalled, until))
+			found := blocked(one, one.Stalled, until)
+			found.remedies = append(found.remedies, forOthers(one.StalledNodes, skip(one.Rollout))...)
+			all = append(all, found)
 		}
 	}
 	return all
@@ -68,15 +70,16 @@ func clusterStopped(f Facts) []finding {
 		return nil
 	}
 	what := fmt.Sprintf("%s has stopped the cluster, and its nodes take no jobs (reason: %s)", stop.Author, stop.Why)
-	return []finding{report(stop.Name, what,
-		"samara cluster start; or, to end the stop and switch nothing on: samara cluster start --no-power")}
+	return report(stop.Name, what, "{command}; or, to end the stop and switch nothing on: {command}",
+		operate("Start the cluster", rollout.OperationRequest{Purpose: fleet.PurposeClusterStart}),
+		operate("End the stop", rollout.OperationRequest{Purpose: fleet.PurposeClusterStart, NoPower: true})).of(nil)
 }
 
 // repairable is like nodes, for a cause that starts repairs. While one runs, a person need not restart its node.
 // After the last one of a day, a person must.
-func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
+func repairable(cause nodestate.Cause, fix string, remedies ...remedy) func(Facts) []finding {
 	return func(f Facts) []finding {
-		all, spent := nodes(cause, fix)(f), repair.Spent(f.State, f.Now)
+		all, spent := nodes(cause, fix, remedies...)(f), repair.Spent(f.State, f.Now)
 		for i := range all {
 			if spent[all[i].node] {
 				all[i].fix = "it has had all the repairs that repair.per_day allows; " + fix
@@ -88,6 +91,7 @@ func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
 			}
 			if i := slices.IndexFunc(all, func(c finding) bool { return c.node == node }); i >= 0 {
 				all[i].fix = "wait for the repair that is under way, which is the operation " + one.Name
+				all[i].remedies = []remedy{statusOf(one)}
 			}
 		}
 		return all
@@ -95,12 +99,13 @@ func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
 }
 
 func repairStopped(f Facts) []finding {
-	outbreak := repair.Assess(f.State, f.Nodes).Outbreak
-	if outbreak == "" {
+	a := repair.Assess(f.State, f.Nodes)
+	if a.Outbreak == "" {
 		return nil
 	}
-	return []finding{report("", outbreak, "find the common cause; as soon as few nodes are left broken, "+
-		"repairs restart those, unless you take them over with: samara maintenance start NODES -m REASON")}
+	const fix = "find the common cause; as soon as few nodes are left broken, " +
+		"repairs restart those, unless you take them over with: samara maintenance start NODES -m REASON"
+	return report("", a.Outbreak, fix, forOthers(slices.Collect(maps.Keys(a.Broken)), startMaintenance)...).of(nil)
 }
 
 func repairFailed(f Facts) (all []finding) {
@@ -109,13 +114,14 @@ func repairFailed(f Facts) (all []finding) {
 			continue
 		}
 		what := "a repair has given up on {nodes}, which is in maintenance now"
-		fix := "when the machine is fixed: samara maintenance end {nodes}; " +
-			"to keep it out without this problem: samara maintenance start {nodes} -m REASON"
+		fix := "when the machine is fixed: {command}; to keep it out without this problem: {command}"
+		remedies := []remedy{endMaintenance, startMaintenance}
 		if one, found := lastFailedRepair(f.State, m.Node); found {
 			what += ": " + one.Failed[m.Node]
-			fix = "samara operation report " + one.Name + " has the evidence; " + fix
+			evidence := reportOf(one)
+			fix, remedies = evidence.Command+" has the evidence; "+fix, append(remedies, always(evidence))
 		}
-		all = append(all, maintenanceFinding(m, what, fix, m.Since))
+		all = append(all, maintenanceFinding(m, what, fix, m.Since, remedies...))
 	}
 	return all
 }
@@ -135,13 +141,14 @@ func maintenanceOverdue(f Facts) (all []finding) {
 		if !m.Until.IsZero() && f.Now.After(m.Until) {
 			what := fmt.Sprintf("the maintenance of {nodes} (%s, by %s) was to end at %s UTC",
 				m.Reason, m.Author, m.Until.Format(time.DateTime))
-			const fix = "samara maintenance end {nodes}; or start it again with a later --until"
-			all = append(all, maintenanceFinding(m, what, fix, m.Until))
+			const fix = "{command}; or start it again with a later --until"
+			all = append(all, maintenanceFinding(m, what, fix, m.Until, endMaintenance))
 		}
 	}
 	return all
 }
 
-func maintenanceFinding(m fleet.Maintenance, what, fix string, since time.Time) finding {
-	return finding{key: key{node: m.Node}, what: nodestate.OwnReason(m.Node, what), fix: fix, since: since}
+func maintenanceFinding(m fleet.Maintenance, what, fix string, since time.Time, remedies ...remedy) finding {
+	reason := nodestate.OwnReason(m.Node, what)
+	return finding{key: key{node: m.Node}, what: reason, fix: fix, since: since, remedies: remedies}
 }

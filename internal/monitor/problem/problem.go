@@ -27,7 +27,8 @@ type Problem struct {
 	What     string    `json:"what"`              // the reason
 	Fix      string    `json:"fix"`               // a command to type or a thing to do
 
-	Silence *fleet.Silence `json:"silence,omitempty"` // that hides it, without its nodes
+	Remedies []Remedy       `json:"remedies,omitempty"` // the parts of Fix that a program can carry out
+	Silence  *fleet.Silence `json:"silence,omitempty"`  // that hides it, without its nodes
 }
 
 // A Code names a kind of problem. Codes are stable: alert rules and silences have them.
@@ -46,10 +47,11 @@ const (
 type finding struct {
 	key
 	what  nodestate.Reason // of Text and Pattern, a check may set only the latter
-	fix   string           // with nodestate.Names for a selection of the nodes
+	fix   string           // with nodestate.Names for a selection of the nodes, and nextCommand
 	since time.Time        // zero if the facts do not show it
 
-	secret string // replaces the pattern of what for those who may read secrets
+	remedies []remedy
+	secret   string // replaces the pattern of what for those who may read secrets
 }
 
 // A key identifies a problem of one node over time, while its reason may change.
@@ -61,8 +63,8 @@ type key struct {
 func (k key) isCoveredBy(s fleet.Silence) bool { return s.Covers(string(k.code), k.subject, k.node) }
 
 // report returns the finding of a problem without nodes.
-func report(subject, what, fix string) finding {
-	return finding{key: key{subject: subject}, what: nodestate.Reason{Pattern: what}, fix: fix}
+func report(subject, what, fix string, remedies ...remedy) finding {
+	return finding{key: key{subject: subject}, what: nodestate.Reason{Pattern: what}, fix: fix, remedies: remedies}
 }
 
 // of returns f for each of some nodes, and f itself if there are none.
@@ -209,19 +211,47 @@ func (g alike) problem(secrets bool) Problem {
 	}
 	names, argument := fleet.FoldNames(nodes), rules.NodesArgument(nodes)
 	first := rules.NodesArgument(nodes[:min(len(nodes), 1)])
+	what = strings.ReplaceAll(what, "samara console "+nodestate.Names, "samara console "+first)
 	what = commandOnNodes.ReplaceAllString(what, "${1}"+argument)
+	if len(nodes) > 1 {
+		what = namingOnce(what)
+	}
 	what = strings.NewReplacer(nodestate.Names, names, nodeRange, fleet.NodeRange(nodes)).Replace(what)
 	fix := strings.NewReplacer(nodestate.Names, argument, firstNode, first).Replace(g.fix)
+	var remedies []Remedy
+	on := target{nodes, hostlist.Fold(nodes)}
+	for _, build := range g.remedies {
+		r := build(on)
+		remedies = append(remedies, r)
+		fix = strings.Replace(fix, nextCommand, r.Command, 1)
+	}
+	if whole := phrase.ShellWord(on.selection); whole != argument { // it is too long to read
+		fix = strings.ReplaceAll(fix, whole, argument)
+	}
 	return Problem{
-		Code:    g.code,
-		Subject: g.subject,
-		Nodes:   nodes,
-		Since:   g.since.UTC(),
-		What:    phrase.Blank(what, ""),
-		Fix:     phrase.Blank(fix, ""),
-		Silence: g.silence,
+		Code:     g.code,
+		Subject:  g.subject,
+		Nodes:    nodes,
+		Since:    g.since.UTC(),
+		What:     phrase.Blank(what, ""),
+		Fix:      phrase.Blank(fix, ""),
+		Remedies: remedies,
+		Silence:  g.silence,
 	}
 }
+
+// namingOnce returns the pattern of a reason in which only the first mention of its nodes lists them.
+func namingOnce(pattern string) string {
+	before, after, found := strings.Cut(pattern, nodestate.Names)
+	if !found {
+		return pattern
+	}
+	after = nodesInProse.ReplaceAllString(after, "$1 these nodes")
+	return before + nodestate.Names + strings.ReplaceAll(after, nodestate.Names, "NODE") // such as in a path
+}
+
+// nodesInProse matches the nodes of a reason after a preposition.
+var nodesInProse = regexp.MustCompile(`\b(between|for|from|of|on|to) (?:node )?` + regexp.QuoteMeta(nodestate.Names))
 
 // commandOnNodes matches a command in a reason, up to the nodes that are its argument.
 var commandOnNodes = regexp.MustCompile(`(samara (?:[a-z-]+ )+)` + regexp.QuoteMeta(nodestate.Names))

@@ -76,7 +76,7 @@ func TestNodesWithOneReasonShareAProblem(t *testing.T) {
 	all := Check(f).Problems(Query{})
 	if len(all) != 1 || len(all[0].Nodes) != 1000 || !all[0].Since.Equal(now.Add(-999)) ||
 		all[0].What != "node n[0000-0999] found another machine at ADDRESS" ||
-		!strings.HasSuffix(all[0].Fix, " 'n[0000-0999]'") {
+		!strings.HasSuffix(all[0].Fix, " 'n[0000-0999]' --drain") {
 		t.Errorf("got %.500v, want one problem of all nodes, since the first had it", all)
 	}
 	one := Check(f).Problems(Query{Node: "n0007"})

@@ -35,12 +35,12 @@ func (f Facts) inScheduler(name fleet.Scheduler, node string) bool {
 func schedulerUnknown(f Facts) (all []finding) {
 	for _, name := range slices.Sorted(maps.Keys(f.Schedulers)) {
 		what := fmt.Sprintf("%s does not know %s, so drains for quarantines and operations will fail", name, nodeRange)
-		fix := scheduler.AdviceForUnknown(name) + "; if they run no jobs: samara node set {nodes} --scheduler none"
+		fix := scheduler.AdviceForUnknown(name) + "; if they run no jobs: {command}"
 		nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(f.Schedulers[name].UnknownNodes())), func(node string) bool {
 			return !f.inScheduler(name, node)
 		})
 		if len(nodes) > 0 {
-			all = append(all, report(string(name), what, fix).of(nodes)...)
+			all = append(all, report(string(name), what, fix, set("Use no scheduler", "scheduler", "none")).of(nodes)...)
 		}
 	}
 	return all

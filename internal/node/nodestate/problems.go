@@ -46,7 +46,8 @@ const (
 	NewFirmware                    // firmware-changed: its TPM has measured other firmware than was accepted
 	SecureBootOff                  // secure-boot-off: it runs without Secure Boot, although it has the setting
 
-	Mismatch          // baseline-mismatch: its machine lacks firmware or BIOS settings of its baseline
+	FirmwareMismatch  // baseline-mismatch: its machine lacks firmware of its baseline
+	BIOSMismatch      // baseline-mismatch: its machine lacks BIOS settings of its baseline
 	BaselineUnchecked // baseline-unchecked: it is ready, and a part of its baseline cannot be compared
 	BIOSPending       // bios-pending: its next boot applies BIOS settings that no rollout is writing
 )
@@ -192,7 +193,17 @@ func (f nodeObservation) baselineConditions(a *inventory.Assessment, now time.Ti
 	}
 	switch differences := a.Differences[name]; differences.Status() {
 	case inventory.Differs:
-		add(Mismatch, differences.Known().String())
+		byCause := map[Cause]inventory.Differences{}
+		for _, d := range differences.Known() {
+			cause := FirmwareMismatch
+			if d.Setting == inventory.SettingBIOS {
+				cause = BIOSMismatch
+			}
+			byCause[cause] = append(byCause[cause], d)
+		}
+		for cause, some := range byCause {
+			add(cause, some.String())
+		}
 	case inventory.Unchecked:
 		if f.boot.IsReady(now) {
 			add(BaselineUnchecked, differences.String())
@@ -288,6 +299,40 @@ type Summary struct {
 
 	// ToDrain are the nodes that were quarantined after they got ready, each with why its drain command fails, if it does.
 	ToDrain map[string]Reason
+
+	Offers map[string]Offer // of the nodes with a failed attestation, a new machine or a wrong MAC address
+}
+
+// An Offer is what a machine has shown for a node, and what a person may accept.
+type Offer struct {
+	Unaccepted Unaccepted
+
+	MAC       fleet.MAC // of an unknown machine that may be the node
+	Interface string    // that would get it; "" without such a machine
+}
+
+// An Unaccepted is what differs from the enrolled TPM of a node. The zero value is nothing.
+type Unaccepted int
+
+// The values of Unaccepted.
+const (
+	OtherTPM Unaccepted = iota + 1
+	OtherFirmware
+)
+
+func (o Observations) offerFor(f nodeObservation) (offer Offer) {
+	t := f.trust(o.now)
+	if _, found, _ := t.NewTPM(); found { // after an error, none may be accepted
+		offer.Unaccepted = OtherTPM
+	} else if _, found := t.NewFirmware(); found {
+		offer.Unaccepted = OtherFirmware
+	}
+	if m, found := o.newMachines[f.node.Name]; found {
+		offer.MAC, offer.Interface = m.MAC, switchport.Find(o.state, m).Interface.Name
+	} else if m, found := o.wrongMACs[f.node.Name]; found {
+		offer.MAC, offer.Interface = m.machine.MAC, m.iface.Name
+	}
+	return offer
 }
 
 // Sum summarizes nodes.
@@ -303,7 +348,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		Unclear:    o.unclear,
 		SecureBoot: map[fleet.ImageRef][]string{},
 	}
-	s.OffBaseline, s.ToDrain = map[string]bool{}, map[string]Reason{}
+	s.OffBaseline, s.ToDrain, s.Offers = map[string]bool{}, map[string]Reason{}, map[string]Offer{}
 	baselines := o.inventory.Assess()
 	var restarted []restart
 	for n := range nodes {
@@ -349,6 +394,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		}
 		for _, c := range append(o.conditions(f, d, l), f.baselineConditions(baselines, o.now)...) {
 			s.Conditions[c.Cause] = append(s.Conditions[c.Cause], c)
+			if slices.Contains([]Cause{NotAdmitted, NotAttested, NewMachine, WrongMAC}, c.Cause) {
+				s.Offers[n.Name] = o.offerFor(f)
+			}
 		}
 	}
 	o.addRestarts(&s, restarted)

@@ -133,13 +133,15 @@ func TestEachFaultOfANodeIsOneCondition(t *testing.T) {
 
 func TestBaselineIsAConditionUnlessARolloutChangesTheNode(t *testing.T) {
 	differs := map[string]inventory.Differences{"n1": {{Setting: "bios", Name: "SMT", Want: "off", Have: "on"}}}
+	older := map[string]inventory.Differences{"n1": {{Setting: "firmware", Name: "bios", Want: "2", Have: "1"}}}
 	unknown := map[string]inventory.Differences{"n1": {{Setting: "bios", Name: "SMT", Unknown: "no BMC"}}}
 	for name, c := range map[string]struct {
 		change     func(*scene)
 		assessment inventory.Assessment
 		want       []Cause
 	}{
-		"it differs": {healthy, inventory.Assessment{Differences: differs}, []Cause{Mismatch}},
+		"it differs":           {healthy, inventory.Assessment{Differences: differs}, []Cause{BIOSMismatch}},
+		"its firmware differs": {healthy, inventory.Assessment{Differences: older}, []Cause{FirmwareMismatch}},
 		"it is updated": {
 			healthy, inventory.Assessment{Differences: differs, Updating: map[string]bool{"n1": true}}, nil,
 		},

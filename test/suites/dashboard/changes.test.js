@@ -10,6 +10,7 @@ test("an operator silences a problem where it is shown, finds the silence, and e
   const page = await logIn(t, ["--role", "operator"]), dialog = page.getByRole("dialog");
   const silences = async () => (await json("problem", "silences")).map((s) => `${s.code} ${s.nodes} ${s.reason}`);
   await visit(page, "#/nodes/c0055");
+  await problem(page, "node-silent").locator("summary").press("Enter");
   await button(problem(page, "node-silent"), "Silence").press("Enter");
   await page.keyboard.type("new board"); // the first field has the focus
   await dialog.getByLabel("Duration").selectOption("3 days");
@@ -21,7 +22,9 @@ test("an operator silences a problem where it is shown, finds the silence, and e
   assert.deepEqual(await silences(), ["node-silent c0055 new board"]);
 
   await visit(page, "#/");
+  await problem(page, "node-silent").locator("summary", { hasText: "c[0020-0022]" }).click();
   await problem(page, "node-silent").getByRole("link", { name: "all 3" }).waitFor();
+  await problem(page, "node-failing").locator("summary").click();
   await button(problem(page, "node-failing"), "Silence").click();
   await dialog.getByLabel("Reason").fill("known");
   await dialog.getByLabel("Scope").selectOption("all");

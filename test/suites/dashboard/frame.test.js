@@ -1,22 +1,13 @@
 // The frame of the page, and what it stresses. The cluster has the nodes c[0000-0079] in the racks r0 and r1. c0002
 // fails, and c[0020-0022,0055] are dead.
 import assert from "node:assert/strict";
-import { mkdtempSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { test } from "node:test";
 import {
-  button, card, checkAccessibility, checkWidth, choose, controllers, inspect, logIn, operation, samara, views, visit,
+  button, card, checkAccessibility, checkWidth, choose, inspect, logIn, logInAs, operation, samara, views, visit,
 } from "./scene.js";
 
 const entries = (page) => page.getByRole("navigation", { name: "Views" }).getByRole("link");
 const legend = (page) => page.getByRole("list", { name: "Legend" });
-
-/** Adds a user, and logs in as them. */
-async function logInAs(t, name, ...flags) {
-  const identity = `${mkdtempSync(`${tmpdir()}/user`)}/${name}`;
-  await samara("user", "add", name, "--dir", identity, ...flags);
-  return logIn(t, ["--server", controllers[0].address, "--identity", identity]);
-}
 
 test("the parts of the header stay apart at every width, also with a long name", async (t) => {
   const page = await logInAs(t, "maximiliane-of-the-night-shift-in-hall-3", "--role", "operator");

@@ -1,6 +1,8 @@
 // What the scripts share: the controllers that scene_test.go has started, and a browser.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { after } from "node:test";
 import { promisify } from "node:util";
 import axe from "axe-core";
@@ -51,6 +53,13 @@ export async function logIn(t, args = [], options = {}) {
   await page.getByRole("application").waitFor();
   await page.locator(".who .muted").waitFor();
   return page;
+}
+
+/** Adds a user, and logs in as them. */
+export async function logInAs(t, name, ...flags) {
+  const identity = `${mkdtempSync(`${tmpdir()}/user`)}/${name}`;
+  await samara("user", "add", name, "--dir", identity, ...flags);
+  return logIn(t, ["--server", controllers[0].address, "--identity", identity]);
 }
 
 /** Goes to a view, and waits until it has all its answers. */

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/samara-hpc/samara/test/fakes/redfish"
 	"github.com/samara-hpc/samara/test/suites/crowd"
 )
 
@@ -15,8 +16,28 @@ func TestDeadNodesRolesSilencesAndRollbacks(t *testing.T) {
 	s := newScene(t, 1)
 	nodes := s.boot(t, crowd.Config{Nodes: 80, Pace: 2 * time.Second}, "no such device")
 	check(t, nodes.WaitUp(t.Context()))
-	for _, node := range []int{20, 21, 22, 55} {
-		nodes.Nodes[node].SwitchOff()
-	}
-	s.browse(t, []string{"SCREENSHOTS=" + os.Getenv("SAMARA_SCREENSHOTS")}, "frame.test.js", "changes.test.js")
+	screenshots := "SCREENSHOTS=" + os.Getenv("SAMARA_SCREENSHOTS")
+	t.Run("some nodes die", func(t *testing.T) {
+		for _, node := range []int{20, 21, 22, 55} {
+			nodes.Nodes[node].SwitchOff()
+		}
+		s.browse(t, []string{screenshots}, "frame.test.js", "changes.test.js")
+	})
+	t.Run("a rack dies", func(t *testing.T) {
+		s.samara(t, "node", "set", "c[0003-0011]", "--rack", "r7", "--rack-max-starting", "3")
+		rack := nodes.Nodes[3:12]
+		for i, n := range rack {
+			s.addRedfish(t, 3+i).Switch = func(on bool, _ redfish.Boot) {
+				if n.SwitchOff(); on {
+					n.SwitchOn(t.Context())
+				}
+			}
+		}
+		for _, hangs := range []string{"", "1"} { // the BMCs report off at first, and then on
+			for _, n := range rack {
+				n.SwitchOff()
+			}
+			s.browse(t, []string{screenshots, "HANGS=" + hangs}, "remedies.test.js")
+		}
+	})
 }

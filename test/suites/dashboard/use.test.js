@@ -61,7 +61,7 @@ test("an administrator finds the failing node and reads its reason, all as text"
   await page.getByRole("link", { name: "1 failing" }).click();
   await card(page, "Selected nodes").getByRole("link", { name: "c0002" }).click();
 
-  await page.locator(".problem").getByText(`mount /scratch: ${markup}`).waitFor();
+  await page.locator(".problem").getByText(`mount /scratch: ${markup}`).click();
   await page.locator(".problem").getByText("Fix: fix the reported error").waitFor();
   await card(page, "Node").getByText(markup, { exact: true }).waitFor();
   await card(page, "Console").getByText(`Z [FAILED] ${markup}`).waitFor();

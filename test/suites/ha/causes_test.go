@@ -418,7 +418,9 @@ var causes = map[problem.Code]cause{
 		fix: func(t *testing.T, x *trial) {
 			x.suggests(t, "all are in rack r7")
 			x.fixes(t, "samara power status 'racked[1-2]'")
-			x.fixes(t, "samara power cycle 'racked[1-2]'", "--yes")
+			x.fixes(t, "samara power cycle 'racked[1-2]' --drain", "--dry-run")
+			x.fixes(t, "samara power on 'racked[1-2]' --wait", "--dry-run") // the suite dashboard carries both out
+			x.samara(t, "power", "cycle", "racked[1-2]", "--yes")
 			x.undo()
 		}},
 	"image-missing": {in: nodeScene, node: "bare",

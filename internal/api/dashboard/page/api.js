@@ -92,11 +92,14 @@ const timeout = 35_000;
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]
+ * @param {(text: string) => void} [warn] gets the warnings in the header of the answer, if it has any
  * @returns {Promise<T>}
  */
-export async function call(method, path, body) {
+export async function call(method, path, body, warn) {
   const sent = token, response = await send(method, path, body, AbortSignal.timeout(timeout));
   if (!response.ok) throw refusal(await response.json(), sent);
+  const warning = response.headers.get("Samara-Warning");
+  if (warning) warn?.(warning);
   return response.json();
 }
 

@@ -73,7 +73,7 @@ function maintenanceMenu(select) {
  * @param {string} action
  * @returns {Promise<import("./action.js").Preview>}
  */
-async function planPower(verb, select, action) {
+export async function planPower(verb, select, action) {
   /** @type {Api.PowerPlan} */
   const plan = await call("POST", "/v1/power/plan", { select, action });
   const nodes = plan.nodes ?? [];
@@ -98,7 +98,7 @@ async function planPower(verb, select, action) {
 }
 
 /** @param {Api.PowerResult[]} results */
-function powerResults(results) {
+export function powerResults(results) {
   const groups = [...Map.groupBy(results, (r) => `${r.cause ?? r.error ?? r.state} ${r.warning}`).values()];
   return table("Results", groups, {
     Nodes: (group) => group.slice(0, 20).map((r) => r.node).join(", ") + (group.length > 20 ? ", …" : ""),

@@ -9,7 +9,7 @@ import { logsCard } from "./logs.js";
 import { lookOf } from "./looks.js";
 import { nodeMenus } from "./menus.js";
 import { driftCard, lamp, lampButtons, sensorsCard } from "./ondemand.js";
-import { problem } from "./problems.js";
+import { problemList } from "./problems.js";
 import { href, selectionHref } from "./route.js";
 import { rackSelection } from "./selection.js";
 import {
@@ -91,7 +91,7 @@ function overview(name, path, node, query) {
 /** @param {Api.Explanation} explanation */
 function problems({ problems, obstacles }) {
   const repeated = (/** @type {string} */ text) => problems?.some((p) => p.what.includes(text));
-  return [h("ul.problems", {}, problems?.map(problem)), warnings(obstacles?.filter((text) => !repeated(text)))];
+  return [problemList(problems ?? []), warnings(obstacles?.filter((text) => !repeated(text)))];
 }
 
 /** @param {Api.Maintenance | undefined} m */

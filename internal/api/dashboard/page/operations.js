@@ -79,16 +79,10 @@ function capitalized(text) {
  */
 function operation(r, withReport) {
   const noun = r.purpose ? "operation" : "rollout", path = `/v1/rollouts/${encodeURIComponent(r.name)}`;
-  const buttons = r.actions?.map(({ verb, state, command, role }) => {
-    const dangerous = state === "aborted", needs = role === "technician" ? "operate" : "configure";
-    return actionButton(capitalized(verb), () => confirm(capitalized(verb), async () => ({
-      content: [note("Afterwards:"), status(await call("POST", `${path}?dry_run=1`, { state }))],
-      question: `${verb} ${noun} ${r.name}`,
-      label: dangerous ? `${capitalized(verb)} the ${noun} of ${count(r.nodes, "node")}` : undefined,
-      command,
-      dangerous,
-      act: () => call("POST", path, { state }).then(() => undefined),
-    })), { dangerous, needs });
+  const buttons = r.actions?.map((action) => {
+    const label = capitalized(action.verb), needs = action.role === "technician" ? "operate" : "configure";
+    const dangerous = action.state === "aborted";
+    return actionButton(label, () => confirm(label, () => planAction(r.name, action)), { dangerous, needs });
   });
   const tabs = h("nav.tabs", { "aria-label": `Views of the ${noun}` },
     h("a", { href: href("operations", r.name), "aria-current": !withReport && "true" }, "Status"),
@@ -96,6 +90,27 @@ function operation(r, withReport) {
   return card(`${capitalized(noun)} ${r.name}`, [operationBadge(r), tabs, h("div.buttons", {}, buttons)],
     withReport ? loaded(load(`${path}/report`, 10_000), report) : status({ description: r }),
     withReport && preformatted("The same on the command line", `samara ${noun} report ${r.name}`, "command"));
+}
+
+/**
+ * Returns the preview of a pause, a resumption or an abort.
+ * @param {string} name of the operation
+ * @param {{verb: string, state: string, command?: string}} action
+ * @returns {Promise<import("./action.js").Preview>}
+ */
+export async function planAction(name, { verb, state, command }) {
+  const path = `/v1/rollouts/${encodeURIComponent(name)}`, dangerous = state === "aborted";
+  /** @type {Api.RolloutView} */
+  const view = await call("POST", `${path}?dry_run=1`, { state });
+  const { purpose, nodes = 0 } = view.description ?? {}, noun = purpose ? "operation" : "rollout";
+  return {
+    content: [note("Afterwards:"), status(view)],
+    question: `${verb} ${noun} ${name}`,
+    label: dangerous ? `${capitalized(verb)} the ${noun} of ${count(nodes, "node")}` : undefined,
+    command,
+    dangerous,
+    act: () => call("POST", path, { state }).then(() => undefined),
+  };
 }
 
 /**
@@ -177,7 +192,7 @@ export function planOperation(verb, request) {
  * @param {Api.OperationRequest | Api.RolloutRequest} request
  * @returns {Promise<import("./action.js").Preview>}
  */
-async function planStart(verb, path, request) {
+export async function planStart(verb, path, request) {
   /** @type {Api.RolloutView} */
   const view = await call("POST", `${path}?dry_run=1`, request);
   const { question, command, nodes = 0, operation, request: rollout } = view.description ?? {};

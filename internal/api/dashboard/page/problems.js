@@ -1,43 +1,95 @@
-// Problems, and the silences that hide them for a time.
+// Problems with their remedies, and the silences that hide them for a time.
 
 import { actionButton, confirm } from "./action.js";
 import { call, withQuery } from "./api.js";
-import { h } from "./dom.js";
+import { h, redraw } from "./dom.js";
 import { age, count, number } from "./format.js";
-import { cluster, limit, load, may } from "./live.js";
+import { cluster, isStale, limit, load, may } from "./live.js";
 import { href, selectionHref } from "./route.js";
 import { foldNames } from "./selection.js";
-import { card, choice, facts, input, loaded, nodeLink, note, table, timeOf, warnings } from "./widgets.js";
+import { badge, card, choice, facts, input, loaded, nodeLink, note, table, timeOf, warnings } from "./widgets.js";
 
 /** @typedef {Api.Problem & Partial<Api.OverviewProblem>} Problem */
 
 /** How many problems of the cluster are shown without a click. */
-const maxProblems = 3;
+const maxProblems = 4;
 
 /** The durations that a silence can have, by their hours. */
 const durations = { 1: "1 hour", 8: "8 hours", 24: "1 day", 72: "3 days", 168: "1 week", 720: "30 days" };
 
-/** @param {Problem} p */
-export function problem(p) {
-  const nodes = p.nodes ?? [], total = p.node_count ?? 0;
-  return h(p.severity === "critical" ? "li.problem.bad" : "li.problem.warn", {},
-    h("div", {}, h("strong", {}, p.code), h("div.muted", {}, p.severity, p.since && `, ${age(p.since, cluster.now)}`)),
-    h("div", {}, h("div", {}, p.what), h("div.muted", {}, "Fix: ", p.fix)),
-    h("div.links", {}, total > 0 && nodes.slice(0, total > 3 ? 2 : 3).map(nodeLink),
-      total > 1 && p.select && h("a", { href: selectionHref(p.select) }, `all ${number(total)}`),
-      p.silence ? note("silenced until ", timeOf(p.silence.until)) :
-        actionButton("Silence", () => silence(p), { needs: "configure" })));
+/** The problems that were drawn last. Each keeps its key, and so its element, whether that is open, and the focus. */
+let drawn = /** @type {(Problem & {key: symbol})[]} */ ([]);
+
+/** Whether the problems after the first maxProblems are shown. */
+let showsAll = false;
+
+/**
+ * Reports whether two problems may be one at different times. Its reason and its nodes change as nodes come back.
+ * @param {Problem} a
+ * @param {Problem} b
+ */
+export function isSameProblem(a, b) {
+  return a.code === b.code && a.subject === b.subject &&
+    (!a.nodes?.length || !b.nodes?.length || a.nodes.some((node) => b.nodes?.includes(node)));
+}
+
+/**
+ * Shows problems in one line each, until they are opened.
+ * @param {Problem[]} all
+ * @param {number} [shown] how many of them are in view, beside the open ones
+ */
+export function problemList(all, shown = Infinity) {
+  const left = new Set(drawn);
+  drawn = all.map((p) => {
+    const same = [...left].filter((old) => isSameProblem(old, p));
+    const old = same.find(({ what }) => what === p.what) ?? same[0];
+    left.delete(old);
+    return { ...p, key: old?.key ?? Symbol() };
+  });
+  return h("ul.problems", {}, drawn.map((p, i) => problem(p, i >= shown)));
+}
+
+/**
+ * @param {Problem & {key: symbol}} p
+ * @param {boolean} isExtra
+ */
+function problem(p, isExtra) {
+  const nodes = p.nodes ?? [], total = p.node_count ?? 0, tone = p.severity === "critical" ? "bad" : "warn";
+  return h("li", { key: p.key, class: `problem ${tone}${isExtra ? " extra" : ""}` },
+    h("details", {},
+      h("summary", {}, p.severity === "critical" && badge(tone, p.severity), " ", h("strong", {}, p.code), " ", p.what),
+      h("p.muted", {}, "Fix: ", p.fix),
+      h("div.links", {}, note(p.severity, p.since && ` for ${age(p.since, cluster.now)}`),
+        total > 0 && nodes.slice(0, total > 3 ? 2 : 3).map(nodeLink),
+        total > 1 && p.select && h("a", { href: selectionHref(p.select) }, `all ${number(total)}`),
+        !p.silence && actionButton("Silence", () => silence(p), { needs: "configure" }))),
+    h("div.buttons", { role: "group", "aria-label": `Remedies of ${p.code}` },
+      p.silence && note("silenced until ", timeOf(p.silence.until)),
+      p.remedies?.filter((r) => r.allowed).map((r) => r.page ? h("a", { key: r.label, href: r.page }, r.label) :
+        h("button", { key: r.label, disabled: isStale(), onclick: () => press(p, r) }, r.label))));
+}
+
+/**
+ * @param {Problem} p
+ * @param {Api.Remedy} remedy
+ */
+function press(p, remedy) {
+  import("./remedies.js").then(({ apply }) => apply(p, remedy),
+    (error) => confirm(remedy.label, () => Promise.reject(error)));
 }
 
 /** Shows the problems of the cluster, and leads to its silences. */
 export function clusterProblems() {
   const all = cluster.parts.problems ?? [], hidden = cluster.parts.summary?.silenced ?? 0;
   const rest = all.slice(maxProblems), silenceCount = limit() ? 0 : loadSilences().value?.length ?? 0;
+  const toggle = () => {
+    showsAll = !showsAll;
+    redraw();
+  };
   return h("section.problems", { "aria-label": "Problems" },
-    all.length > 0 ? h("ul", {}, all.slice(0, maxProblems).map(problem)) : h("p.problem.good", {}, "No problems."),
-    rest.length > 0 && h("details", {},
-      h("summary", {}, `${count(rest.length, "more problem")}: ${[...new Set(rest.map((p) => p.code))].join(", ")}`),
-      h("ul", {}, rest.map(problem))),
+    all.length > 0 ? problemList(all, showsAll ? Infinity : maxProblems) : h("p.problem.good", {}, "No problems."),
+    rest.length > 0 && h("button.more", { onclick: toggle, "aria-expanded": `${showsAll}` },
+      `${count(rest.length, "more problem")}: ${[...new Set(rest.map((p) => p.code))].join(", ")}`),
     hidden + silenceCount > 0 && note(count(hidden, "silenced problem"),
       silenceCount > 0 && [" · ", h("a", { href: href("silences") }, count(silenceCount, "silence"))]));
 }
@@ -111,7 +163,7 @@ function end({ code, subject, nodes }) {
  * @param {Api.SilenceRequest} [request]
  * @returns {Promise<import("./action.js").Preview>}
  */
-async function planSilence(verb, method, path, query, request) {
+export async function planSilence(verb, method, path, query, request) {
   /** @type {Api.SilenceChange} */
   const plan = await call(method, withQuery(path, { ...query, dry_run: 1 }), request);
   const { code, subject, nodes, until } = plan.silence;
