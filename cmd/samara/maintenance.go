@@ -22,6 +22,7 @@ func newMaintenance(a *app) *cobra.Command {
 func newMaintenanceStart(a *app) *cobra.Command {
 	q := api.OperationRequest{Purpose: fleet.PurposeMaintenanceStart}
 	var o operationFlags
+	var schedule scheduleFlags
 	var until string
 	cmd := &cobra.Command{
 		Use:   "start NODES -m REASON",
@@ -31,9 +32,14 @@ jobs have. They stay drained, also if they reboot, until "samara maintenance end
 They raise no problems, and rollouts and repairs leave them out.
 
 A maintenance does not end by itself: after --until it is a problem. Repeat the
-command to change the reason or the end, or to switch the nodes off.`,
+command to change the reason or the end, or to switch the nodes off.
+
+With --at the command returns at once, and the maintenance begins at that time.
+Until then, Slurm starts only the jobs that will have ended by then. A duration
+in --until or --deadline counts from the begin.`,
 		Example: `  samara maintenance start n17 -m 'replace a fan'
-  samara maintenance start @r12 -m 'new power strips' --power off --until 4h`,
+  samara maintenance start @r12 -m 'new power strips' --power off --until 4h
+  samara maintenance start @r12 -m 'new cables' --at 2d --deadline 30m`,
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -44,29 +50,34 @@ command to change the reason or the end, or to switch the nodes off.`,
 			if q.Power != "" && q.Power != power.Off {
 				return usagef("--power %q: want off", q.Power)
 			}
-			if q.Until, err = parseUntil(until, time.Now()); err != nil {
+			var begin time.Time
+			if q.Schedule, begin, err = schedule.parse(time.Now()); err != nil {
 				return err
 			}
-			return a.runOperation(cmd, q, o, q.Power != "")
+			if q.Until, err = parseFuture("--until", until, begin.Local()); err != nil {
+				return err
+			}
+			return a.runOperation(cmd, q, o, q.Power != "" || q.EndJobs)
 		},
 	}
 	cmd.Flags().StringVar((*string)(&q.Power), "power", "", "`off` shuts the nodes down once they have no jobs")
 	completeFlag(cmd, "power", fixedWords("off"))
 	cmd.Flags().StringVar(&until, "until", "", "`time` at which it is meant to end, such as 4h, 2d or '2026-01-31 14:30'")
 	refuseEmpty(cmd, "power", "until")
+	schedule.add(cmd)
 	o.add(cmd)
 	cmd.Flags().Lookup("message").Usage = "`reason` of the maintenance, which the scheduler shows too"
 	return cmd
 }
 
-// parseUntil reads how long after now, or a time in the zone of now. "" is the zero time.
-func parseUntil(text string, now time.Time) (time.Time, error) {
+// parseFuture reads how long after now, or a time in the zone of now. "" is the zero time.
+func parseFuture(flag, text string, now time.Time) (time.Time, error) {
 	if d, err := parseSpan(text); err == nil {
 		return now.Add(d).Truncate(time.Second), nil
 	}
-	t, err := parseMoment("--until", text, now)
+	t, err := parseMoment(flag, text, now)
 	if err != nil {
-		return t, usagef("--until %q: want a duration such as 4h or 2d, or a time such as '2026-01-31 14:30'", text)
+		return t, usagef("%s %q: want a duration such as 4h or 2d, or a time such as '2026-01-31 14:30'", flag, text)
 	}
 	return t, nil
 }

@@ -3,6 +3,7 @@ package main
 // This file starts the operations that are no rollouts. operationstatus.go has the commands that both share.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -114,6 +115,38 @@ func (o *operationFlags) addWaiting(cmd *cobra.Command) {
 		rollout.DefaultTimeout.Minutes(), rollout.DefaultStopTimeout.Minutes()))
 }
 
+// scheduleFlags are those of the commands that can begin at a set time.
+type scheduleFlags struct {
+	at, deadline string
+	endJobs      bool
+}
+
+func (f *scheduleFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.at, "at", "", "begin at this `time`, such as '2027-03-02 08:00', or after 2d")
+	cmd.Flags().StringVar(&f.deadline, "deadline", "", "pause if jobs still run this `time` after the begin, such as 30m")
+	cmd.Flags().BoolVar(&f.endJobs, "end-jobs", false, "at the deadline, end the jobs instead")
+	refuseEmpty(cmd, "at", "deadline")
+}
+
+// parse returns the schedule, and when the operation begins by this machine's clock.
+func (f scheduleFlags) parse(now time.Time) (s fleet.Schedule, begin time.Time, err error) {
+	if s.At, err = parseFuture("--at", f.at, now); err != nil {
+		return s, now, err
+	}
+	begin, s.EndJobs = cmp.Or(s.At, now.Truncate(time.Second)), f.endJobs
+	deadline, err := parseFuture("--deadline", f.deadline, begin.Local())
+	switch {
+	case err != nil:
+	case f.deadline == "" && f.endJobs:
+		err = usagef("--end-jobs needs a --deadline, such as 30m")
+	case f.deadline != "" && !deadline.After(begin):
+		err = usagef("--deadline %q: want a time after the begin, such as 30m", f.deadline)
+	case f.deadline != "":
+		s.Deadline = deadline.Sub(begin)
+	}
+	return s, begin, err
+}
+
 // runOperation starts an operation and follows it to its end. If asks is set, a person confirms its plan first.
 func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operationFlags, asks bool) error {
 	if o.timeout != 0 && (o.timeout < time.Minute || o.timeout > fleet.MaxRolloutTimeout) {
@@ -154,7 +187,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		return err
 	case o.DryRun:
 		return a.print(cmd, result{data: v, text: a.rolloutPlan(cmd, v) + "\ndry run: nothing was changed\n"})
-	case o.detach:
+	case o.detach || !q.At.IsZero():
 		return a.print(cmd, result{data: v, text: formatRollout(v)})
 	case !confirms:
 		warnings = v.Warnings
@@ -191,6 +224,7 @@ func (a *app) followOperation(cmd *cobra.Command, name string, warnings []string
 func newClusterStop(a *app) *cobra.Command {
 	q := api.OperationRequest{Purpose: fleet.PurposeClusterStop}
 	var o operationFlags
+	var schedule scheduleFlags
 	cmd := &cobra.Command{
 		Use:   "stop",
 		Short: "Drain all nodes and shut them down in order",
@@ -202,11 +236,21 @@ do not apply.
 Repairs and ordered power-ons are aborted, and other operations are paused. The
 controllers stay on, and remember for "samara cluster start" which nodes ran. No
 node takes jobs until then. If all controllers are off before the stop is done,
-it pauses until you resume it.`,
-		Example: "  samara cluster stop --dry-run\n  samara cluster stop -m 'work on the cooling'",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return a.runOperation(cmd, q, o, true) },
+it pauses until you resume it.
+
+With --at the command returns at once, and the controllers begin at that time.
+Until then, Slurm starts only the jobs that will have ended by then.`,
+		Example: `  samara cluster stop --dry-run
+  samara cluster stop -m 'work on the cooling' --at 7d --deadline 30m --end-jobs`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if q.Schedule, _, err = schedule.parse(time.Now()); err != nil {
+				return err
+			}
+			return a.runOperation(cmd, q, o, true)
+		},
 	}
+	schedule.add(cmd)
 	cmd.Flags().BoolVar(&q.NoDrain, "no-drain", false, "do not wait for jobs, and do not ask the scheduler")
 	o.add(cmd)
 	return cmd

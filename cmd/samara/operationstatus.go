@@ -162,7 +162,9 @@ func (k operationKind) toChange(
 		return "", err
 	}
 	fit := unfinishedRollouts(all)
-	others := slices.DeleteFunc(slices.Clone(fit), func(v api.RolloutView) bool { return v.State == state })
+	others := slices.DeleteFunc(slices.Clone(fit), func(v api.RolloutView) bool {
+		return v.State == state || v.State == fleet.RolloutScheduled && state == fleet.RolloutRunning
+	})
 	if len(others) > 0 {
 		fit = others
 	}
@@ -211,7 +213,7 @@ func (k operationKind) follow(
 					return v, err
 				}
 			}
-			if v.State != fleet.RolloutRunning {
+			if v.State != fleet.RolloutRunning && v.State != fleet.RolloutScheduled {
 				return v, nil
 			}
 		}

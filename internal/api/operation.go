@@ -118,7 +118,7 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 
 // startedOperation returns the view of the operation that was started at a revision.
 func (h OperationHandler) startedOperation(state fleet.State, purpose fleet.Purpose, at fleet.Revision) RolloutView {
-	one, _ := state.Rollout(purpose.NameAt(at))
+	one, _ := rollout.Find(state, purpose.NameAt(at))
 	one.Name, one.Purpose = purpose.NameAt(at), purpose // the state may have forgotten it
 	cluster := h.View.Operations(h.Store.State())
 	cluster.State = state
@@ -139,7 +139,7 @@ func (h OperationHandler) skipNodes(ctx context.Context, r *Request, q rollout.S
 	}
 	names := slices.Sorted(maps.Keys(skip.Nodes))
 	for _, name := range names {
-		one, _ := r.State.Rollout(name)
+		one, _ := rollout.Find(r.State, name)
 		one.Waves = [][]string{skip.Nodes[name]}
 		if err := r.permitOperation(one); err != nil {
 			return nil, err
@@ -159,7 +159,7 @@ func (h OperationHandler) skipNodes(ctx context.Context, r *Request, q rollout.S
 	cluster.State = after
 	skips := make([]rollout.Skip, len(names))
 	for i, name := range names {
-		one, _ := after.Rollout(name)
+		one, _ := rollout.Find(after, name)
 		var commands []fleet.Command
 		if skips[i], commands = cluster.AfterSkip(one, skip.Nodes[name]); r.DryRun {
 			continue

@@ -84,7 +84,7 @@ func described(v RolloutView) RolloutView {
 }
 
 func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
-	r, ok := state.Rollout(name)
+	r, ok := rollout.Find(state, name)
 	if !ok {
 		return r, fmt.Errorf("rollout or operation %s: %w; samara operation list shows all", name, fleet.ErrNotFound)
 	}
@@ -176,7 +176,7 @@ func (h RolloutHandler) holdNodes(ctx context.Context, r *Request, q HoldRequest
 
 func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutChange) (RolloutView, error) {
 	set := fleet.SetRollout{Name: r.PathValue("rollout"), State: c.State}
-	before, _ := r.State.Rollout(set.Name)
+	before, _ := rollout.Find(r.State, set.Name)
 	if err := r.permitOperation(before); err != nil {
 		return RolloutView{}, err
 	}
@@ -192,7 +192,7 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 	if c.State != fleet.RolloutAborted { // what follows an abort needs the true state
 		cluster.State = h.Changer.stateWith(r, set, done.Revision)
 	}
-	if _, known := cluster.State.Rollout(set.Name); !known && !r.DryRun {
+	if _, known := rollout.Find(cluster.State, set.Name); !known && !r.DryRun {
 		return RolloutView{}, fmt.Errorf("%w: %s is %s now, but this controller lags and does not know it; "+
 			"repeat the command with --server and another controller", fleet.ErrConflict, set.Name, c.State)
 	}

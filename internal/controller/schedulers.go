@@ -3,8 +3,10 @@ package controller
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
@@ -18,6 +20,20 @@ func (s *services) openKubernetes(fleet.Cluster) error {
 		return machines.WhileLeading(ctx, s.store, func(term context.Context) { s.kube.KeepLabels(term, s.Logger) })
 	})
 	return nil
+}
+
+// clocks returns the time of each voter, by its last heartbeat.
+func (s *services) clocks() (clocks rollout.Clocks) {
+	times := map[string]time.Time{s.me.ID: time.Now()}
+	for _, c := range s.peers.alive() {
+		times[c.ID] = c.Heartbeat.Time
+	}
+	for _, member := range s.store.Members() {
+		if member.Voter {
+			clocks = append(clocks, times[member.ID])
+		}
+	}
+	return clocks
 }
 
 // schedulerWaits returns what the leader has learned from schedulers about the nodes that operations wait for.

@@ -409,7 +409,7 @@ func (s *services) openMachines(fleet.Cluster) error {
 	s.handle(hardware)
 	s.run("readings of BMCs", hardware.Run)
 	rollouts := machines.NewRollouts(s.store, s.view, power, s.me.ID, s.Logger)
-	rollouts.MayHaveMissed = s.peers.mayHaveMissed
+	rollouts.MayHaveMissed, rollouts.Clocks = s.peers.mayHaveMissed, s.clocks
 	rollouts.Hardware = hardware
 	rollouts.Evidence = machines.Evidence(power, s.consoles, s.logs)
 	rollouts.Schedulers = map[fleet.Scheduler]scheduler.Scheduler{

@@ -57,8 +57,8 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 	if v.from.Notifier != nil {
 		f.Webhooks = v.from.Notifier.Failing(state)
 	}
-	for r := range state.Operations() {
-		if r.State == fleet.RolloutRunning {
+	for _, r := range rollout.All(state) {
+		if r.State == fleet.RolloutRunning || r.State == fleet.RolloutScheduled && !f.Now.Before(r.At) {
 			f.Rollouts = append(f.Rollouts, operations().View(r))
 		}
 	}

@@ -112,7 +112,7 @@ exec nsenter %s /usr/bin/setpriv --no-new-privs --reuid "$user" --regid "$user" 
 	// A process that another goroutine forks would hold the new file open, and running it would fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	for _, name := range []string{"scontrol", "squeue"} {
+	for _, name := range []string{"scontrol", "squeue", "scancel"} {
 		content := fmt.Appendf(nil, script, strings.Join(s.enter, " "), name)
 		if err := os.WriteFile(filepath.Join(s.Bin, name), content, 0o755); err != nil {
 			return err

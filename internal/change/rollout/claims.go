@@ -205,7 +205,7 @@ func CheckNames(before, after fleet.State, renamed func() map[string]bool) error
 			}
 		}
 	}
-	return nil
+	return checkOutageNames(before, renamed)
 }
 
 // warnOfOverruled returns a warning for each operation from which an order would take some of its nodes.

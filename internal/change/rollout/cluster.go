@@ -28,7 +28,7 @@ func clusterStopKind() Kind {
 			}
 			return programOf(q, []fleet.Stage{fleet.StageDrain, fleet.StageShutdown})
 		},
-		options: "no_drain",
+		options: "no_drain schedule",
 		command: func(OperationRequest) []string { return []string{"cluster", "stop"} },
 		nodes: func(c Cluster, _ OperationRequest) (nodes []string, _ error) {
 			for n := range c.State.Nodes() {

@@ -321,7 +321,7 @@ func (v RolloutView) actions() []RolloutAction {
 		return RolloutAction{verb, state, phrase.Command(v.Noun(), verb, v.Name), KindOf(v.Rollout).Role}
 	}
 	switch v.State {
-	case fleet.RolloutRunning:
+	case fleet.RolloutRunning, fleet.RolloutScheduled:
 		return []RolloutAction{action("pause", fleet.RolloutPaused), action("abort", fleet.RolloutAborted)}
 	case fleet.RolloutPaused:
 		return []RolloutAction{action("resume", fleet.RolloutRunning), action("abort", fleet.RolloutAborted)}

@@ -21,13 +21,17 @@ func (v RolloutView) question() string {
 		nodes, waves := phrase.Count(v.CountNodes()-len(v.Off), "node"), phrase.Count(len(v.Waves), "wave")
 		return fmt.Sprintf("%s %s%s in %s", verb, nodes, v.intoTarget(), waves)
 	}
-	return fmt.Sprintf("%s %s (%s)", verb, fleet.FoldNames(v.Nodes()), phrase.Count(v.CountNodes(), "node"))
+	return fmt.Sprintf("%s %s (%s)", verb, fleet.FoldNames(v.Nodes()), phrase.Count(v.CountNodes(), "node")) +
+		reasonIf(!v.At.IsZero(), " at "+minute(v.At)) + reasonIf(v.EndJobs, ", and end the jobs there at the deadline")
 }
 
 // operationSummary returns "running, 3 of 40 nodes done, 1 failed".
 func (v RolloutView) operationSummary() string {
 	if v.State == "" {
 		return "planned for " + phrase.Count(v.CountNodes(), "node")
+	}
+	if v.State == fleet.RolloutScheduled {
+		return fmt.Sprintf("scheduled for %s, %s", minute(v.At), phrase.Count(v.CountNodes(), "node"))
 	}
 	text := string(v.State)
 	if len(v.Waves) > 1 {
@@ -47,6 +51,7 @@ func (v RolloutView) operationFacts() (facts []RolloutFact) {
 	if v.Why != "" {
 		facts = append(facts, RolloutFact{"reason", v.Why})
 	}
+	facts = append(facts, v.scheduleFacts()...)
 	if !v.Until.IsZero() {
 		facts = append(facts, RolloutFact{"until", v.Until.UTC().Format(time.DateTime) + " UTC"})
 	}

@@ -34,6 +34,9 @@ func (t *turn) followDrain(n subject) outcome {
 	}
 	n.busy = t.Now
 	o := t.drained(n)
+	if o.verdict == unfinished {
+		o = t.underDeadline(n)
+	}
 	if o.verdict == unfinished && t.isLate(n) && t.one.Wave() < len(t.one.Waves) {
 		o.verdict = busy
 	}
@@ -70,7 +73,7 @@ func (t *turn) drained(n subject) outcome {
 // node that boots needs no drain, but it may be up by the time that it is to be stopped.
 func (t *turn) lacksOwnDrain(n subject) bool {
 	return n.Drain != "" && t.State.SchedulerOf(n.Node) == "" && n.boot.Health.Withdrawal != fleet.WithdrawalDrained &&
-		t.one.Program()[0] == fleet.StageDrain && !t.one.Progress[n.Name].Moves
+		t.one.Program()[0] == fleet.StageDrain && !t.one.Progress[n.Name].Moves && !t.one.EndingJobs
 }
 
 // isBetweenBoots reports whether a node has ended a boot, and could not get far with the next without a controller.
@@ -228,6 +231,7 @@ func (c Cluster) Undrainable(plan fleet.Rollout) (warnings []string) {
 func (c Cluster) SchedulerOrders() scheduler.Orders {
 	state, limits := c.State, sync.OnceValue(c.limits)
 	orders := scheduler.Orders{Turns: map[string]scheduler.Turn{}, EndedStop: endedStop(state)}
+	orders.Reservations = c.reservations()
 	orders.MayReturn = func(node string) bool { return limits().lacking(node).rule == ruleNone }
 	for m := range state.Maintenances() {
 		if m.Stage != fleet.StageWaiting {
@@ -247,6 +251,7 @@ func (c Cluster) SchedulerOrders() scheduler.Orders {
 					Empties:    p.Stage == fleet.StageDrain || kind.restart != nil && p.Stage.Restarts(),
 					KeepsEmpty: kind.alwaysDrains,
 					EmptiesAll: kind.stopsCluster,
+					EndsJobs:   one.EndingJobs,
 				}
 			}
 		}

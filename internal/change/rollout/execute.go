@@ -38,10 +38,11 @@ type attempt struct {
 	since  time.Time // when this leader took it up
 	own    bool      // this leader began it
 
-	busy   time.Time // when the node last waited for its jobs
-	waited time.Time // when it last waited for the image, or ran its burn-in
-	hung   bool      // it did not run when it was first asked to shut down
-	drains bool      // it was left to reboot after its drain command
+	busy    time.Time // when the node last waited for its jobs
+	waited  time.Time // when it last waited for the image, or ran its burn-in
+	overdue time.Time // when its jobs began to be ended
+	hung    bool      // it did not run when it was first asked to shut down
+	drains  bool      // it was left to reboot after its drain command
 
 	// willDrain is drains for its next stage. The node learns of that from any controller, so it may have rebooted
 	// before the leader looks at it again.
@@ -128,15 +129,16 @@ type turn struct {
 	later  []fleet.Rollout // see laterPowerOffs
 	yields bool            // to a stop of the cluster
 
-	count    nodeCount
-	due      Actions
-	stages   map[string]fleet.Stage // the stages that nodes enter
-	leftOut  map[string]string      // why nodes are skipped that an order has taken
-	queue    []queued               // nodes whose next stage needs room in the limits
-	overdue  []string               // nodes whose firmware update has outlasted the timeout
-	obstacle string                 // of a scheduler; see fleet.Rollout.Obstacle
-	isUnsure bool                   // an answer is missing, so the logged obstacle may still hold
-	troubles troubles               // the obstacles of single nodes
+	count     nodeCount
+	due       Actions
+	stages    map[string]fleet.Stage // the stages that nodes enter
+	leftOut   map[string]string      // why nodes are skipped that an order has taken
+	queue     []queued               // nodes whose next stage needs room in the limits
+	overdue   []string               // nodes whose firmware update has outlasted the timeout
+	undrained []string               // nodes that a deadline would find with jobs
+	obstacle  string                 // of a scheduler; see fleet.Rollout.Obstacle
+	isUnsure  bool                   // an answer is missing, so the logged obstacle may still hold
+	troubles  troubles               // the obstacles of single nodes
 }
 
 type queued struct {
@@ -198,7 +200,7 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 		}
 	}
 	if one.State == fleet.RolloutRunning {
-		if step := kind.gate(t, t.count.nextStep(one)); step != nil {
+		if step := cmp.Or(kind.gate(t, t.count.nextStep(one)), t.deadlineStep()); step != nil {
 			return Actions{Step: t.finish(step)}
 		}
 	}

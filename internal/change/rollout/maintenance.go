@@ -23,7 +23,7 @@ func maintenanceStartKind() Kind {
 			}
 			return programOf(q, []fleet.Stage{fleet.StageDrain})
 		},
-		options: "reason until",
+		options: "reason until schedule",
 		command: func(q OperationRequest) []string {
 			words := []string{"maintenance", "start", q.Select, "-m", q.Reason}
 			if q.Power != "" {
@@ -62,7 +62,9 @@ func maintenanceEndKind() Kind {
 		options: "burn_in no_reboot",
 		command: func(q OperationRequest) []string { return []string{"maintenance", "end", q.Select} },
 		omit: func(c Cluster, n fleet.Node) string {
-			return reasonIf(!c.State.InMaintenance(n.Name), "not in maintenance")
+			name := outageOf(c.State, n.Name)
+			return reasonIf(!c.State.InMaintenance(n.Name), "not in maintenance"+
+				reasonIf(name != "", " yet; to cancel that: samara operation abort "+name))
 		},
 		plan: func(_ Cluster, q OperationRequest, plan *fleet.Rollout, _ []string) error {
 			plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn

@@ -36,6 +36,8 @@ type OperationRequest struct {
 	NoReboot bool `json:"no_reboot,omitempty"` // a maintenance ends at once, and its nodes are not checked
 	NoPower  bool `json:"no_power,omitempty"`  // the start of the cluster only ends its stop
 
+	fleet.Schedule // of a maintenance or a stop
+
 	Message string `json:"-"` // of the change, which a stop of the cluster keeps as its reason
 
 	WaveSize int           `json:"wave_size,omitempty"`  // of a burn-in; default: a quarter of its nodes
@@ -65,6 +67,7 @@ func (q OperationRequest) check() error {
 		{"select", q.Select != "", !kind.IsClusterWide},
 		{"reason", q.Reason != "", takes("reason")},
 		{"until", !q.Until.IsZero(), takes("until")},
+		{"time or deadline", q.Schedule != fleet.Schedule{}, takes("schedule")},
 		{"burn_in", q.BurnIn, takes("burn_in")},
 		{"no_reboot", q.NoReboot, takes("no_reboot")},
 		{"no_power", q.NoPower, takes("no_power")},
@@ -98,6 +101,9 @@ func (q OperationRequest) Command() string {
 			args = append(args, words...)
 		}
 	}
+	add(!q.At.IsZero(), "--at", q.At.Format(time.RFC3339))
+	add(q.Deadline != 0, "--deadline", q.Deadline.String())
+	add(q.EndJobs, "--end-jobs")
 	add(!q.Until.IsZero(), "--until", q.Until.Format(time.RFC3339))
 	add(q.BurnIn, "--burn-in")
 	add(q.NoDrain, "--no-drain")
@@ -114,6 +120,7 @@ func (c Cluster) PlanOperation(
 	q OperationRequest, selectNodes func(string) ([]string, error),
 ) (plan fleet.Rollout, warnings []string, err error) {
 	plan = fleet.Rollout{Purpose: q.Purpose, Why: q.Reason, Until: q.Until, Timeout: cmp.Or(q.Timeout, DefaultTimeout)}
+	plan.Schedule = q.Schedule
 	if plan.Stages, err = q.stages(); err != nil {
 		return plan, nil, err
 	}
@@ -124,7 +131,7 @@ func (c Cluster) PlanOperation(
 		plan.Timeout = cmp.Or(q.Timeout, DefaultStopTimeout)
 	}
 	nodes, warnings, err := c.nodesOf(q, selectNodes)
-	if err != nil {
+	if err := cmp.Or(err, c.checkDeadline(plan, nodes)); err != nil {
 		return plan, nil, err
 	}
 	plan.Waves, plan.MaxFailures = [][]string{c.byUrgency(nodes)}, len(nodes)
@@ -296,6 +303,8 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 		warnings = append(warnings, kind.warn(c, nodes)...)
 	}
 	switch _, endsStop := c.EndOfStop(plan); {
+	case !plan.At.IsZero():
+		warnings = append(warnings, c.warnOfOutage(plan, nodes)...)
 	case kind.IsClusterWide:
 	case kind.alwaysDrains || stops(plan):
 		warnings = append(warnings, c.warnOfOverruled(nodes)...)

@@ -98,6 +98,7 @@ type Cluster struct {
 
 	// Only the leader has the remaining fields.
 	Scheduled scheduler.View
+	Clocks    func() Clocks
 	// Settling means that an operation was interrupted lately, and that nodes may still obey what it has asked of them.
 	Settling bool
 }

@@ -30,7 +30,7 @@ type Skip struct {
 func (c Cluster) PlanSkip(nodes []string, name, user string) (fleet.SkipNodes, error) {
 	skip := fleet.SkipNodes{Nodes: map[string][]string{}, Reason: "skipped by " + user, Keep: true}
 	selected, hint := setOf(nodes), "samara operation list shows all"
-	for one := range c.State.Operations() {
+	for _, one := range All(c.State) {
 		own := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {
 			return !selected[node] || !one.Concerns(node)
 		})
@@ -38,6 +38,8 @@ func (c Cluster) PlanSkip(nodes []string, name, user string) (fleet.SkipNodes, e
 		case one.State.Ended() || len(own) == 0 || name != "" && one.Name != name:
 		case name == "" && KindOf(one).alwaysDrains: // somebody may rely on that maintenance
 			hint = "to give up their maintenance, add --operation " + one.Name
+		case name == "" && !one.At.IsZero() && one.Wave() == 0:
+			hint = "to leave them out of the stop at " + minute(one.At) + ", add --operation " + one.Name
 		default:
 			skip.Nodes[one.Name] = own
 		}

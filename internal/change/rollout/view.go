@@ -173,7 +173,7 @@ func (c Cluster) OtherViews() []RolloutView {
 // ViewsOf returns the views of some of the rollouts and other operations, the latest first.
 func (c Cluster) ViewsOf(include func(fleet.Rollout) bool) []RolloutView {
 	views := []RolloutView{}
-	for one := range c.State.Operations() {
+	for _, one := range All(c.State) {
 		if include(one) {
 			views = append(views, c.View(one))
 		}

@@ -59,6 +59,8 @@ func (c Cluster) addStages(view *RolloutView) {
 	view.Waits = byReason(waits)
 	if r.State == fleet.RolloutRunning {
 		view.Stalled = cmp.Or(r.Obstacle, reasons.lasting)
+	} else {
+		view.Stalled = c.whyNotBegun(r)
 	}
 }
 

@@ -60,6 +60,7 @@ func WhileLeading(ctx context.Context, store Store, lead func(term context.Conte
 type Rollouts struct {
 	// MayHaveMissed reports whether reports that nodes have sent to other controllers since a time may be missing here.
 	MayHaveMissed func(since time.Time) bool
+	Clocks        func() rollout.Clocks
 	// Evidence returns lines of text that show how a node is before its repair.
 	Evidence   func(ctx context.Context, node string) string
 	Hardware   Updater // nil if no rollout has a fleet.Update
@@ -205,6 +206,7 @@ func (r *Rollouts) Scheduled() scheduler.View {
 func (r *Rollouts) Step(leading context.Context, start func(func())) {
 	r.disableKexec(leading)
 	r.followPrefetches(leading)
+	r.beginOutages(leading)
 	// The oldest comes first, so that it is not starved of a budget.
 	byAge := func(a, b fleet.Rollout) int { return a.Started.Compare(b.Started) }
 	for _, one := range slices.SortedStableFunc(r.log.State().Operations(), byAge) {
@@ -262,7 +264,7 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 		}
 	}
 	c := r.view.Operations(state)
-	c.Latest, c.Scheduled = r.machines.onlyConfirmed(c.Latest), r.drains.View()
+	c.Latest, c.Scheduled, c.Clocks = r.machines.onlyConfirmed(c.Latest), r.drains.View(), r.Clocks
 	c.Settling = r.interrupted != 0 && c.Now.Sub(r.interruptSeen) < rollout.SettleTime
 	if r.Hardware != nil {
 		c.Machines = r.Hardware.Machine

@@ -110,7 +110,9 @@ func nodesOf(r fleet.Record, then fleet.State) []string {
 	case o.Kind == fleet.ObjectImage && strings.Contains(o.Name, " on "): // a prefetch
 		nodes = append(nodes, Nodes(strings.Fields(o.Name)[2]).Names()...)
 	case o.Kind == fleet.ObjectRollout || o.Kind == fleet.ObjectOperation:
-		if one, ok := then.Rollout(o.Name); ok && !one.Started.After(r.At) { // a later one may have taken its name
+		if one, ok := then.Outage(o.Name); ok {
+			nodes = append(nodes, slices.Concat(one.Waves...)...)
+		} else if one, ok := then.Rollout(o.Name); ok && !one.Started.After(r.At) { // a later one may have its name
 			nodes = append(nodes, slices.Concat(one.Waves...)...)
 		}
 	}

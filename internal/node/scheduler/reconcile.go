@@ -54,6 +54,8 @@ type Orders struct {
 
 	// EndedStop is how the reasons of a stop of the cluster begin, if that stop is over; otherwise "".
 	EndedStop string
+
+	Reservations []Reservation // with the nodes of all schedulers
 }
 
 // A Turn is the stage in which an unfinished operation has a node. That of a maintenance lasts until its end.
@@ -63,6 +65,7 @@ type Turn struct {
 	Empties    bool // the node is to be empty now
 	KeepsEmpty bool // it is emptied again if it gets jobs, as while somebody has lifted its drain
 	EmptiesAll bool // no job has another node to go to, so the scheduler's budgets would never let it leave
+	EndsJobs   bool // its deadline has passed, so its jobs are canceled
 }
 
 // A Reconciler runs on the leader. It drains the nodes that are quarantined or that the state withholds from jobs, and
@@ -77,13 +80,15 @@ type Reconciler struct {
 
 	nodes    memo.Last[fleet.Revision, map[fleet.Scheduler][]string]
 	view     atomic.Pointer[View]
-	step     fleet.Revision                      // State.LastStep in the last round
+	step     fleet.Revision                      // of the last change to an operation or an outage
 	next     time.Time                           // of the next round, if no operation changes
 	rest     time.Time                           // until when a scheduler is left in peace in any case
 	asked    map[fleet.Scheduler][]string        // the nodes of the last round
 	answers  map[fleet.Scheduler]map[string]Node // the last answer of each scheduler
 	daemons  map[string]daemon
 	released map[string]time.Time // since when nodes have been drained without a reason
+
+	hasNoReservations bool // of this cluster, by the last answer, and none is wanted
 }
 
 // A daemon is Node.Daemon, and the boot in which it was first seen.
@@ -114,7 +119,11 @@ func (r *Reconciler) Step(ctx context.Context) error {
 		}
 		return nodes
 	})
-	if view.At.Before(r.next) && state.LastStep() == r.step && maps.EqualFunc(nodes, r.asked, slices.Equal) {
+	step := state.LastStep()
+	for one := range state.Outages() {
+		step = max(step, one.Revision)
+	}
+	if view.At.Before(r.next) && step == r.step && maps.EqualFunc(nodes, r.asked, slices.Equal) {
 		return nil
 	}
 	if r.daemons == nil {
@@ -143,7 +152,7 @@ func (r *Reconciler) Step(ctx context.Context) error {
 	view.explainReturns(orders.Turns)
 	r.view.Store(&view)
 	now := r.Now()
-	r.step, r.next, r.rest = state.LastStep(), now.Add(interval), now.Add(min(2*now.Sub(view.At), busyInterval))
+	r.step, r.next, r.rest = step, now.Add(interval), now.Add(min(2*now.Sub(view.At), busyInterval))
 	return failed
 }
 
@@ -207,6 +216,10 @@ func (r *Reconciler) reconcile(
 	}
 	if l, lists := s.(JobLister); lists {
 		view.addJobs(l, nodes, orders.Turns)
+	}
+	if v, reserves := s.(Reserver); reserves {
+		known := func(node string) bool { return state.SchedulerOfName(node) == which && !view.Unknown[node] }
+		err = errors.Join(err, cancelJobs(ctx, v, nodes, orders.Turns, view), r.reserve(ctx, v, state, orders, known))
 	}
 	return len(drains)+len(returns) > 0, err
 }

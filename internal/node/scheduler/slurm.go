@@ -25,10 +25,12 @@ const (
 var (
 	errNodeRefused = errors.New("refused by Slurm; see scontrol show node and the log of slurmctld")
 	errNoAnswer    = errors.New("slurmctld does not answer")
+	errPast        = errors.New("that time has passed by Slurm's clock; set the clocks of all servers by NTP")
 )
 
-// Slurm is the Scheduler for Slurm 20.11 and later. It runs scontrol and squeue from PATH with the environment of this
-// process, so SLURM_CONF and SLURM_JWT apply. The zero value is ready, and its methods are safe for concurrent use.
+// Slurm is the Scheduler for Slurm 20.11 and later. It runs scontrol, squeue and scancel from PATH with the
+// environment of this process, so SLURM_CONF and SLURM_JWT apply. The zero value is ready, and its methods are safe
+// for concurrent use.
 //
 // If Drain or Return cannot change some nodes, they still change the others, and the error names what was left.
 type Slurm struct {
@@ -37,7 +39,8 @@ type Slurm struct {
 
 	admin atomic.Bool // Slurm has accepted this user as an administrator, and no command has failed since
 
-	jobs atomic.Pointer[map[string][]Job] // by node, from the last call of Nodes
+	jobs  atomic.Pointer[map[string][]Job]  // by node, from the last call of Nodes
+	names atomic.Pointer[map[string]string] // the NodeName of each node, likewise
 }
 
 // Nodes implements Scheduler.
@@ -59,10 +62,13 @@ func (s *Slurm) Nodes(ctx context.Context) (map[string]Node, error) {
 		return nil, err
 	}
 	nodes, jobs := make(map[string]Node, len(shown)), make(map[string][]Job, len(listed))
+	names := make(map[string]string, len(shown))
 	for name, n := range shown {
+		names[name] = n.name
 		nodes[name], jobs[name] = n.node(len(listed[n.name]) > 0), listed[n.name]
 	}
 	s.jobs.Store(&jobs)
+	s.names.Store(&names)
 	return nodes, nil
 }
 
@@ -234,7 +240,9 @@ func (s *Slurm) run(ctx context.Context, program string, args ...string) (string
 
 // changesOutput reports whether an environment variable changes what Slurm's commands print, or which cluster they ask.
 func changesOutput(variable string) bool {
-	prefixes := []string{"SCONTROL_", "SQUEUE_", "SLURM_CLUSTERS=", "SLURM_BITSTR_LEN=", "SLURM_TIME_FORMAT="}
+	prefixes := []string{
+		"SCONTROL_", "SQUEUE_", "SCANCEL_", "SLURM_CLUSTERS=", "SLURM_BITSTR_LEN=", "SLURM_TIME_FORMAT=",
+	}
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(variable, prefix) })
 }
 
@@ -247,6 +255,10 @@ func advice(message string) error {
 	switch {
 	case has("Invalid node name", "Invalid node state"):
 		return errNodeRefused
+	case has("Invalid time specified"):
+		return errPast
+	case has("Requested reservation is in use"):
+		return errors.New("end the jobs that root has in that reservation; squeue --reservation=NAME lists them")
 	case has("Invalid user id", "Access/permission denied"):
 		return errors.New("this user may not change nodes; give the controller a SLURM_JWT of Slurm's own user, " +
 			"or give its user AdminLevel=Administrator")

@@ -39,6 +39,8 @@ const (
 	foreignDrainEnded   check = "the drain of an administrator is ended"
 	neverReturned       check = "a ready node stays drained"
 	outageMisjudged     check = "a stop or start of the cluster misjudges an outage"
+	outageMistimed      check = "an outage or its deadline comes at the wrong time"
+	reservationWrong    check = "a reservation is missing, or is left"
 	healthyNodeCut      check = "a repair cuts the power of a healthy node"
 	schedulerIgnored    check = "a repair cuts the power without the scheduler"
 	repairTrespasses    check = "a repair touches a node that is off or in maintenance"
@@ -80,6 +82,7 @@ type history struct {
 	shownDead  map[string][]string        // the nodes that a controller showed as dead then
 	approvals  map[string]proposal        // that has last started or resumed each stop or start of the cluster
 	lastStep   time.Duration              // when an operation last changed
+	clockSet   time.Duration              // when a clock last jumped
 	restored   fleet.Revision             // of the last restore
 	happened   map[happening]int
 }

@@ -88,8 +88,9 @@ func (c *controller) start() {
 	})
 	p.rollouts = machines.NewRollouts(store, p.seen, p.power, c.name, logger)
 	p.rollouts.MayHaveMissed, p.rollouts.Hardware = p.mayHaveMissed, updater{p}
+	p.rollouts.Clocks = p.clocks
 	p.rollouts.Schedulers = map[fleet.Scheduler]workload.Scheduler{
-		fleet.SchedulerSlurm:      slurmClient{p, fleet.SchedulerSlurm},
+		fleet.SchedulerSlurm:      reserver{slurmClient{p, fleet.SchedulerSlurm}},
 		fleet.SchedulerKubernetes: slurmClient{p, fleet.SchedulerKubernetes},
 	}
 	p.wipes = machines.NewWipes(store, p.journal, p.events, c.name, logger, c.clock.now)

@@ -34,7 +34,7 @@
 // rollout follows. The other seeds choose budgets, an order, a pace, a scheduler, burn-ins and repair. There the
 // operator runs several operations at once, and pauses, resumes and aborts some: a rollout, maintenances, reboots, a
 // burn-in, power off and on, an update of BIOS settings or firmware, a move to the other scheduler or a wipe, and a
-// stop and start of the cluster.
+// stop and start of the cluster. Some maintenances and stops begin at a set time, or have a deadline.
 //
 // In any seed the careless person may give an order, at any moment or right after a node has entered a stage: a plain
 // power command, another operation, a skip, a hold, another image or scheduler, a wipe, a rename, a deletion, an apply
@@ -77,6 +77,9 @@
 //   - Jobs: no operation that drains ends a job, unless Slurm has given it up, a controller showed the node as dead
 //     when the person asked, or a person has ordered its power-off since. A repair or a rollback is also excused on a
 //     node without a scheduler that no controller has heard pass its checks.
+//   - Outages: one begins only while a majority of the clocks is in its time, and pauses only once none can be. No
+//     deadline comes early, and no job is ended at one unless a person has asked for that. In the end, Slurm has just
+//     the reservations of the outages that are not over.
 //   - Firmware: no operation ends a boot while its firmware is being written. Nor does a plain command, while nothing
 //     else is wrong.
 //   - Claims: each reason for leaving a node out is true, and so is each node that is done. A finished rollout names

@@ -305,7 +305,7 @@ func (w *world) wrongTime() time.Duration {
 func (w *world) setClock(c *controller, offset time.Duration) {
 	if offset != c.clock.offset {
 		w.logf("the clock of %s is off by %s", c.name, offset.Round(time.Millisecond))
-		c.clock.offset = offset
+		c.clock.offset, w.clockSet = offset, w.now
 		w.datesDiffered = w.datesDiffered || offset.Abs() > 6*time.Hour
 	}
 }

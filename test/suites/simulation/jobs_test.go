@@ -17,6 +17,8 @@ type slurm struct {
 	world    *world
 	patience time.Duration // after which a node that does not answer is lost; after three times that, its job is gone
 	outage   time.Duration // when it last came back from one
+
+	reservations map[string]workload.Reservation
 }
 
 // A seat is a node of one scheduler. Kubernetes is a second scheduler on the same host, which behaves like Slurm.
@@ -115,8 +117,10 @@ func (s *slurm) poll(m *machine) {
 		m.job = nil
 	}
 	if m.job == nil && m.reason == "" && !m.closed && w.chance(0.7) {
-		m.job = &job{b, w.now, w.now + w.between(time.Second, w.scenario.longestJob)}
-		w.checkJob(m)
+		if ends := w.now + w.between(time.Second, w.scenario.longestJob); !s.isReserved(m, ends) {
+			m.job = &job{b, w.now, ends}
+			w.checkJob(m)
+		}
 	}
 }
 
@@ -279,6 +283,7 @@ func (w *world) checkJobEnd(m *machine, o *order) {
 	isUnasked := o.Purpose == fleet.PurposeRepair || len(o.Undoes) > 0
 	switch {
 	case !isUnasked && slices.Contains(w.shownDead[o.Name], m.name):
+	case o.EndingJobs: // see checkOutages
 	case m.offOrder.asked > w.started[o.Name]: // a person has decided
 	case isUnasked && !m.scheduled && !m.present().hasReportedChecks:
 	default:
@@ -288,6 +293,7 @@ func (w *world) checkJobEnd(m *machine, o *order) {
 
 // compareDrains checks that each ready machine takes jobs, unless somebody wants it not to.
 func (w *world) compareDrains(found *violations) {
+	w.compareReservations(found)
 	state := w.log.committed.State()
 	for _, m := range w.machines {
 		// A node keeps the drain of its former name or scheduler until it reboots.

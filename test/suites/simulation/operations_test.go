@@ -80,6 +80,7 @@ func holderOf(state fleet.State, m *machine) string {
 
 // noteCommit records and checks what an entry has changed.
 func (w *world) noteCommit(p proposal, before, after fleet.State) {
+	w.checkOutages(p, before, after)
 	for r := range after.Operations() {
 		if was, _ := before.Rollout(r.Name); was.Revision != r.Revision {
 			w.noteState(p, was, r)

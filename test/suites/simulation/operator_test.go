@@ -176,7 +176,7 @@ func (w *world) carryOut(q rollout.OperationRequest, machines []*machine) {
 	name := w.startOperation(q, machines)
 	w.interfere(name)
 	for end := w.now + w.between(0, 10*time.Minute); w.now < end; w.sleep(w.between(0, 20*time.Second)) {
-		switch r, exists := w.log.committed.State().Rollout(name); {
+		switch r, exists := rollout.Find(w.log.committed.State(), name); {
 		case !exists || r.State.Ended():
 			return
 		case r.State == fleet.RolloutPaused && w.chance(0.2):
@@ -196,6 +196,7 @@ func (w *world) maintain() {
 	some := w.someMachines()
 	q := rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "new fans"}
 	q.Power = pick(w, []power.Action{"", power.Off})
+	q.Schedule = w.someSchedule(q.Power != "")
 	if w.carryOut(q, some); w.chance(0.8) {
 		w.sleep(w.between(0, 2*time.Minute))
 		end := rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd, BurnIn: w.chance(0.3)}
@@ -230,7 +231,11 @@ func (w *world) stopCluster() {
 			}
 		})
 	}
-	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeClusterStop, NoDrain: w.chance(0.2)}, nil)
+	stop := rollout.OperationRequest{Purpose: fleet.PurposeClusterStop, NoDrain: w.chance(0.2)}
+	if stop.Schedule = w.someSchedule(true); stop.NoDrain {
+		stop.Deadline, stop.EndJobs = 0, false
+	}
+	w.carryOut(stop, nil)
 	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeClusterStart}, nil)
 	for r := range w.log.committed.State().Operations() {
 		if strings.HasPrefix(r.Reason, "paused by operation") && w.chance(0.7) {
@@ -256,7 +261,7 @@ func (w *world) repair() {
 	for _, c := range w.controllers {
 		w.setClock(c, 0)
 	}
-	for r := range w.log.committed.State().Operations() {
+	for _, r := range rollout.All(w.log.committed.State()) {
 		if !r.State.Ended() {
 			w.setRollout(r.Name, fleet.RolloutAborted)
 		}

@@ -35,6 +35,7 @@ func whims() []whim {
 		operation(rollout.OperationRequest{Purpose: fleet.PurposePowerOn}),
 		operation(rollout.OperationRequest{Purpose: fleet.PurposeReboot}),
 		operation(rollout.OperationRequest{Purpose: fleet.PurposeBurnIn}),
+		{"order: outage", (*world).planOutage},
 		{"order: skip", (*world).skip},
 		{"order: hold", (*world).hold},
 		{"order: another image", (*world).changeImage},

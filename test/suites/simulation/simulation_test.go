@@ -57,7 +57,7 @@ func (w *world) run() {
 // isSettled reports whether the operator is idle, no machine boots or stops, and no operation can go on by itself.
 func (w *world) isSettled() bool {
 	running := w.runningOperations()
-	if !w.isIdle() || slices.ContainsFunc(w.machines, (*machine).isBusy) ||
+	if !w.isIdle() || slices.ContainsFunc(w.machines, (*machine).isBusy) || w.awaitsOutage() ||
 		len(running) > 0 && w.now-w.lastStep < knownWithin {
 		return false
 	}
@@ -99,6 +99,9 @@ func (w *world) settle() bool {
 		}
 		if w.scenario.operated { // a repair also waits for the scheduler, and a boot without an operation for the pace
 			patience += w.scenario.longestJob + slowestBoot
+		}
+		if w.awaitsOutage() { // it may wait for an obstacle to pass
+			patience += 2 * rollout.MaxLateness
 		}
 		if quiet := w.now - max(calm, w.lastStep); quiet > patience {
 			w.fail(operationHangs, "%s after %s without faults and steps: the machines %s are busy; %s",
@@ -236,7 +239,7 @@ func review(t *testing.T, from uint64, all []outcome) (map[fault]int, map[happen
 func tabulate(happened map[happening]int) string {
 	columns := []string{
 		"started", "done", "paused", "resumed", "aborted", "blocked", "paused by an outage",
-		"nodes done", "nodes skipped", "nodes failed", "power cut",
+		"outage scheduled", "outage paused", "deadline", "nodes done", "nodes skipped", "nodes failed", "power cut",
 	}
 	kinds := map[string]bool{}
 	for h := range happened {
