@@ -60,6 +60,12 @@ func (t *turn) deadlineStep() *fleet.StepRollout {
 	return &fleet.StepRollout{Name: t.one.Name, State: fleet.RolloutPaused, Reason: reason}
 }
 
+// isWatched reports whether the jobs of a node are shown although it is not drained, since its operation may have paused
+// at its deadline.
+func isWatched(one fleet.Rollout, node string) bool {
+	return one.Deadline > 0 && one.State == fleet.RolloutPaused && one.Progress[node].Stage == fleet.StageWaiting
+}
+
 // isPastDeadline uses this leader's monotonic clock. A leader that has taken the operation over also counts the time
 // before that, as far as both a majority of the clocks and its own record of the start confirm it.
 func (t *turn) isPastDeadline() bool {

@@ -253,6 +253,8 @@ func (c Cluster) SchedulerOrders() scheduler.Orders {
 					EmptiesAll: kind.stopsCluster,
 					EndsJobs:   one.EndingJobs,
 				}
+			} else if _, isTaken := orders.Turns[node]; !isTaken && isWatched(one, node) {
+				orders.Turns[node] = scheduler.Turn{Stage: p.Stage, Watched: true}
 			}
 		}
 	}

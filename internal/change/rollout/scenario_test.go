@@ -302,8 +302,15 @@ func (s *scenario) changeOperation(node, verb string, args []string) (known bool
 	case "start":
 		s.apply(fleet.StartRollout{Rollout: s.current})
 		s.runs[name] = NewRun(s.Now.Add(-time.Hour))
+	case "plan-outage":
+		s.planOutage(args[0], args[1:])
+	case "comes": // the time of that outage
+		one, _ := s.State.Outage(name)
+		s.do("+" + one.At.Sub(s.Now).String())
+		s.apply(*s.NextOfOutage(one, Clocks{s.Now}))
+		s.do("elect, turn")
 	case "see":
-		s.current = s.operation(args[0])
+		s.current, _ = Find(s.State, args[0])
 	case "turn":
 		nextTurn(s)
 	case "after": // a turn before each of these times

@@ -93,7 +93,7 @@ func DescribeJobs(jobs []Job) string {
 // addJobs fills View.Jobs for those of some nodes that are to be empty.
 func (v *View) addJobs(from JobLister, nodes []string, turns map[string]Turn) {
 	for _, name := range nodes {
-		if t := turns[name]; !v.Nodes[name].Busy || !t.Empties && !t.KeepsEmpty {
+		if t := turns[name]; !v.Nodes[name].Busy || !t.Empties && !t.KeepsEmpty && !t.Watched {
 			continue
 		}
 		for _, j := range slices.SortedFunc(slices.Values(from.Jobs(name)), longestFirst) {

@@ -66,6 +66,7 @@ type Turn struct {
 	KeepsEmpty bool // it is emptied again if it gets jobs, as while somebody has lifted its drain
 	EmptiesAll bool // no job has another node to go to, so the scheduler's budgets would never let it leave
 	EndsJobs   bool // its deadline has passed, so its jobs are canceled
+	Watched    bool // its operation has paused at the deadline, and shows the jobs that it has
 }
 
 // A Reconciler runs on the leader. It drains the nodes that are quarantined or that the state withholds from jobs, and

@@ -53,7 +53,7 @@ func fakeSlurm(t *testing.T, cases string) (commands func() string) {
 	dir := t.TempDir()
 	script := "#!/bin/sh\ncd " + dir + `; echo "${0##*/} $*" >>log; case "${0##*/} $*" in ` + cases + "\nesac\n"
 	for name, content := range map[string]string{
-		"scontrol": script, "squeue": script, "log": "", "idle": shown("IDLE", "", ""),
+		"scontrol": script, "squeue": script, "scancel": script, "log": "", "idle": shown("IDLE", "", ""),
 		"drained": shown("IDLE+DRAIN", "", "samara: fan"),
 		"invalid": shown("IDLE+DRAIN+INVALID_REG", "", "samara: fan"),
 	} {
