@@ -93,6 +93,11 @@ func flagHeadings(cmd *cobra.Command) []heading {
 			{"What to show", "parts bios baseline outliers refresh fail-empty"},
 			{"What to save", "save-baseline fill save"},
 		}
+	case "samara maintenance start", "samara cluster stop":
+		headings = []heading{
+			{"When", "at until"},
+			{"Jobs and power", "deadline end-jobs no-drain power stage-timeout detach"},
+		}
 	case "samara rollout start":
 		headings = []heading{
 			{"What to roll out", "revision reboot bios firmware success-status only method no-prefetch promote name"},
