@@ -62,7 +62,7 @@ type OperationRequest = rollout.OperationRequest
 
 func (h OperationHandler) listOperations(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
 	name := r.Param(nameParam)
-	views := h.View.Operations(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
+	views := visibleOperations(h.View, r).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
 	views = r.ownViews(views)
 	for i, v := range views {
 		views[i] = described(v)

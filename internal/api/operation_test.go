@@ -88,3 +88,38 @@ func TestANodeThatDrainsItselfAfterABootIsListedAsDraining(t *testing.T) {
 		t.Errorf("got %+v (%v), want that only g1 is draining", all, err)
 	}
 }
+
+func TestALimitedTechnicianSeesOnlyTheirNodesInAResult(t *testing.T) {
+	rig, tim := limitedRig(t)
+	rig.moveToRack(t, "r1", "g4")
+	change := fleet.UpdateChange{Nodes: []string{"g4", otherNode}, From: map[string]string{"a": "1"}}
+	change.To = map[string]string{"a": "2"}
+	update := &fleet.Update{Flash: "flash", Changes: []fleet.UpdateChange{change}}
+	propose(t, rig.memory, fleet.StartRollout{Rollout: fleet.Rollout{
+		Name: "shared", Waves: [][]string{{otherNode}, {"g4"}}, Timeout: time.Hour,
+		Update: update, Method: fleet.MethodReboot,
+	}}, fleet.StepRollout{Name: "shared", Begin: 1}, fleet.StepRollout{
+		Name: "shared", State: fleet.RolloutPaused, Reason: otherNode + " failed", Failed: map[string]string{otherNode: "x"},
+	})
+	foreign := rig.maintain(t, "g2")
+	for _, name := range []string{"shared", foreign} {
+		propose(t, rig.memory, fleet.SetRollout{Name: name, State: fleet.RolloutAborted})
+		one, _ := rig.State().Rollout(name)
+		propose(t, rig.memory, rollout.Cluster{State: rig.State()}.Freeze(one, func(string) []fleet.Boot { return nil }))
+	}
+	for c, seesAll := range map[*Client]bool{rig.local(t): true, tim: false} {
+		report, err := ReportRollout.Get(t.Context(), c, "shared")
+		rows, _ := ListReports.Get(t.Context(), c)
+		operations, _ := c.Operations(t.Context(), "shared")
+		rollouts, _ := ListRollouts.Get(t.Context(), c)
+		for _, answer := range []any{report, rows, operations, rollouts} {
+			text, _ := json.Marshal(answer)
+			if err != nil || !strings.Contains(string(text), "g4") || strings.Contains(string(text), otherNode) != seesAll {
+				t.Errorf("got %s (%v), want g4, and %s: %t", text, err, otherNode, seesAll)
+			}
+		}
+		if _, err := ReportRollout.Get(t.Context(), c, foreign); (err == nil) != seesAll || (len(rows) == 2) != seesAll {
+			t.Errorf("%s: got %v and %d reports, want to see it: %t", foreign, err, len(rows), seesAll)
+		}
+	}
+}

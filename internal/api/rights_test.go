@@ -191,6 +191,7 @@ func rights(t *testing.T) map[string]right {
 		{route: "GET /v1/prometheus/targets", who: "viewers"},
 		{route: "POST /v1/redact", who: "admins", body: `{"files":[{"name":"a.log","content":"a"}]}`},
 		{route: "POST /v1/refresh", who: "operators", body: `{"nodes":["n1"]}`},
+		{route: "GET /v1/reports", who: "viewers", limited: true},
 		{route: "GET /v1/rollouts", who: "viewers", limited: true},
 		{route: "POST /v1/rollouts", who: "operators", path: "/v1/rollouts?dry_run=1",
 			body: `{"image":"debian:1","select":"n1"}`},

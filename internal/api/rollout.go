@@ -32,7 +32,10 @@ var (
 	}
 	ReportRollout = Endpoint[None, rollout.RolloutReport]{route: "GET /v1/rollouts/{rollout}/report", allow: viewers,
 		scoped: true, reads: consistentRead,
-		doc: "A rollout or an operation, and the boots of its nodes."}
+		doc: "The report of a rollout or an operation, also of one that only the list of reports still has."}
+	ListReports = Endpoint[None, []rollout.ListedOperation]{route: "GET /v1/reports", allow: viewers, scoped: true,
+		reads: consistentRead,
+		doc:   "The rollouts and other operations whose reports are frozen, the one that ended last first."}
 	HoldNodes = Endpoint[HoldRequest, fleet.HoldNodes]{route: "POST /v1/nodes/hold", allow: operators, changes: true,
 		doc: "Hold nodes at the present configuration until a rollout moves them, or end that."}
 )
@@ -55,6 +58,7 @@ func (h RolloutHandler) Routes() []Route {
 		SetRollout.Bind(h.setRollout),
 		PromoteRollout.Bind(h.promoteRollout),
 		ReportRollout.Bind(h.reportRollout),
+		ListReports.Bind(h.listReports),
 		HoldNodes.Bind(h.holdNodes),
 		PrefetchImage.Bind(h.prefetchImage),
 	}
@@ -108,6 +112,10 @@ func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q rollout.
 	var warnings []string
 	if err == nil {
 		warnings, err = h.Changer.checker(r, precheck.Options{}).CheckRollout(ctx, r.State, plan)
+	}
+	if old, _ := r.State.Rollout(plan.Name); err == nil && !r.DryRun && rollout.AwaitsResult(r.State, old) {
+		then, boots := cluster.AtEnd(old, h.View.Boots) // the start replaces it, before the leader has its turn
+		_, err = h.Store.Propose(ctx, fleet.Entry{Command: then.Freeze(old, boots), At: cluster.Now, Author: r.Author})
 	}
 	var started Change
 	if err == nil {
@@ -252,21 +260,37 @@ func (h RolloutHandler) promoteRollout(ctx context.Context, r *Request, _ None) 
 	return done, err
 }
 
+// visibleOperations returns the cluster for answers with operations that may have ended.
+func visibleOperations(view *monitor.View, r *Request) rollout.Cluster {
+	cluster := view.Operations(r.State)
+	cluster.Visible = r.Limit.Set(r.State)
+	return cluster
+}
+
 func (h RolloutHandler) reportRollout(ctx context.Context, r *Request, _ None) (rollout.RolloutReport, error) {
-	one, err := rolloutNamed(r.State, r.PathValue("rollout"))
+	name := r.PathValue("rollout")
+	one, err := rolloutNamed(r.State, name)
 	if err != nil {
-		return rollout.RolloutReport{}, err
+		var found bool
+		if one, found = rollout.FindForgotten(r.State, name); !found {
+			return rollout.RolloutReport{}, fmt.Errorf("%w; for older ones: samara operation list --reports", err)
+		}
 	}
-	report := h.View.Operations(r.State).Report(one, h.View.Boots)
-	if len(r.ownViews([]RolloutView{report.RolloutView})) == 0 {
+	report := visibleOperations(h.View, r).Report(one, h.View.Boots)
+	full := report.RolloutView
+	if len(r.ownViews([]RolloutView{full})) == 0 {
 		return rollout.RolloutReport{}, r.errNoneOwn(one.Name)
 	}
-	report.RolloutView = described(report.RolloutView)
-	report.Progress, report.LeftOut, report.Steps = one.Progress, one.LeftOut, h.stepsOf(ctx, one)
+	report.RolloutView = described(full)
+	report.Progress, report.LeftOut, report.Steps = full.Progress, full.LeftOut, h.stepsOf(ctx, one)
 	if r.may(operators) { // the evidence has lines of the node's log
 		report.Evidence = one.Evidence
 	}
 	return report, nil
+}
+
+func (h RolloutHandler) listReports(_ context.Context, r *Request, _ None) ([]rollout.ListedOperation, error) {
+	return visibleOperations(h.View, r).Reports(), nil
 }
 
 // stepsOf returns RolloutReport.Steps.
@@ -294,7 +318,7 @@ func (h RolloutHandler) stepsOf(ctx context.Context, one fleet.Rollout) (steps [
 }
 
 func (h RolloutHandler) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
-	views := r.ownViews(h.View.Operations(r.State).Views())
+	views := r.ownViews(visibleOperations(h.View, r).Views())
 	for i, v := range views {
 		views[i] = described(v)
 	}

@@ -24,10 +24,9 @@ type Description struct {
 	Purpose string    `json:"purpose,omitempty"` // empty for a rollout
 	Author  string    `json:"author"`
 	Started time.Time `json:"started,omitzero"`
-	Summary string    `json:"summary"` // one line, without the name
+	Summary string    `json:"summary"` // Progress, in which the nodes of a rollout are "ready" and not "done"
 
-	// Progress is Summary for a page that also counts the nodes in the state ready. It calls those that the rollout has
-	// finished "done".
+	// Progress is one line, without the name.
 	Progress string `json:"progress"`
 
 	Nodes  int `json:"nodes"`
@@ -86,8 +85,8 @@ func Describe(v RolloutView) Description {
 		Purpose:  string(v.Purpose),
 		Author:   v.Author,
 		Started:  v.Started,
-		Summary:  v.Summary(),
-		Progress: v.summary("done"),
+		Summary:  v.summary("ready"),
+		Progress: v.Summary(),
 		Nodes:    v.CountNodes(),
 		Ready:    v.CountReady(),
 		Failed:   len(v.Failed),
@@ -154,8 +153,7 @@ func (v RolloutView) CountNodes() (n int) {
 	return n
 }
 
-// CountReached returns the number of nodes whose wave has begun, and that it has not left without its target. Unlike
-// CountReady, it does not change when nodes are switched off.
+// CountReached returns the number of nodes whose wave has begun, and that it has not left without its target.
 func (v RolloutView) CountReached() (n int) {
 	for _, wave := range v.Waves[:v.Wave()] {
 		n += len(wave)
@@ -166,7 +164,7 @@ func (v RolloutView) CountReached() (n int) {
 	return n - len(v.Lacking)
 }
 
-// CountReady returns the number of nodes that are up with the target.
+// CountReady returns the number of nodes that are done.
 func (v RolloutView) CountReady() (n int) {
 	for _, ready := range v.Ready {
 		n += ready
@@ -184,8 +182,8 @@ func (v RolloutView) intoTarget() string {
 	return " into " + v.Describe()
 }
 
-// Summary returns "running, wave 2 of 4, 3 of 40 nodes ready, 1 failed, about 12 min left".
-func (v RolloutView) Summary() string { return v.summary("ready") }
+// Summary returns "running, wave 2 of 4, 3 of 40 nodes done, 1 failed, about 12 min left".
+func (v RolloutView) Summary() string { return v.summary("done") }
 
 // summary is Summary with another word for the nodes that are up with the target.
 func (v RolloutView) summary(finished string) string {
@@ -215,7 +213,8 @@ func (v RolloutView) summary(finished string) string {
 	add(len(v.Silent), "silent")
 	add(len(v.InMaintenance), "in maintenance")
 	add(len(v.Lacking), "without "+v.Describe())
-	if reached := v.CountReached(); v.State.Ended() && reached > v.CountReady()+len(v.Failed)+len(v.Off)+len(v.Busy) {
+	reached, explained := v.CountReached(), v.CountReady()+len(v.Failed)+len(v.Off)+len(v.Busy)
+	if v.State.Ended() && !v.Frozen && reached > explained {
 		text += "; it had reached " + phrase.Count(reached, "node") + " when it ended"
 	}
 	if v.State == fleet.RolloutDone && !v.Image.IsZero() && len(v.Off) == v.CountNodes() {
@@ -268,7 +267,7 @@ func (v RolloutView) facts() []RolloutFact {
 		facts = append(facts, RolloutFact{"egress", "up to " + phrase.Size(p.Egress) + " from controllers in one wave"})
 	}
 	if p := v.Peak; p.Rack != "" {
-		text := fmt.Sprintf("up to %s of one rack (%s) at once", phrase.Count(p.RackNodes, "node"), p.Rack)
+		text := fmt.Sprintf("up to %s of one rack (%s) in one wave", phrase.Count(p.RackNodes, "node"), p.Rack)
 		if p.RackWatts > 0 {
 			text += fmt.Sprintf(", %.1f kW", float64(p.RackWatts)/1000)
 		}
@@ -302,7 +301,7 @@ func (v RolloutView) waveRows() []WaveRow {
 			}
 		}
 		switch over := row.Number < v.Wave() || v.State == fleet.RolloutDone; {
-		case over && !slices.ContainsFunc(wave, func(node string) bool { return !off[node] }):
+		case over && len(wave) > 0 && !slices.ContainsFunc(wave, func(node string) bool { return !off[node] }):
 			row.State = "skipped"
 		case over:
 			row.State = "done"

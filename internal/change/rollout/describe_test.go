@@ -53,8 +53,8 @@ func TestAnEndedRolloutSaysHowFarItCame(t *testing.T) {
 	r := fleet.Rollout{Waves: [][]string{{"n1"}, {"n2", "n3"}, {"n4"}}, WavesBegun: make([]time.Time, 2)}
 	r.State = fleet.RolloutAborted
 	for want, ready := range map[string][]int{
-		"aborted, wave 2 of 3, 3 of 4 nodes ready":                                       {1, 2, 0},
-		"aborted, wave 2 of 3, 0 of 4 nodes ready; it had reached 3 nodes when it ended": {0, 0, 0},
+		"aborted, wave 2 of 3, 3 of 4 nodes done":                                       {1, 2, 0},
+		"aborted, wave 2 of 3, 0 of 4 nodes done; it had reached 3 nodes when it ended": {0, 0, 0},
 	} {
 		if got := (RolloutView{Rollout: r, Ready: ready}).Summary(); got != want {
 			t.Errorf("got %q, want %q", got, want)
@@ -143,8 +143,8 @@ func TestTheFactsOfARolloutHaveItsGateAndItsLoad(t *testing.T) {
 		plan firmware => command: flash | * | *
 		plan rollout:
 			ask peak.egress_bytes=20000000 => * | * | egress: up to 20 MB from controllers in one wave
-			ask peak.rack=r1 peak.rack_nodes=2 => * | * | power: up to 2 nodes of one rack (r1) at once
-			ask peak.rack=r1 peak.rack_watts=1500 => * | * | power: * at once, 1.5 kW
+			ask peak.rack=r1 peak.rack_nodes=2 => * | * | power: up to 2 nodes of one rack (r1) in one wave
+			ask peak.rack=r1 peak.rack_watts=1500 => * | * | power: * in one wave, 1.5 kW
 			compute max_down=1 => * | * | limit: at most 1 node *
 	`)
 }

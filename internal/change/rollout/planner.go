@@ -86,6 +86,9 @@ type Cluster struct {
 	// Precedence is observe.Journal.PrecedenceOf. It may be nil.
 	Precedence func(node string, logged time.Time) observe.Precedence
 
+	// Visible has the nodes that frozen views and reports may name; nil for all.
+	Visible map[string]bool
+
 	// Epoch is the present one of the controllers: see fleet.Rollout.
 	Epoch string
 	// Assessment may be left out, unless NeedsAssessment.

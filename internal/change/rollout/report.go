@@ -10,13 +10,15 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-// A RolloutReport is a rollout, and how each of its nodes booted. A node is missing if it has not rebooted, or if its
-// boot is forgotten: controllers remember the last four of each node.
+// A RolloutReport is an operation, and how its nodes booted. If it is Frozen, only Boots and Steps can still change.
 type RolloutReport struct {
 	RolloutView
-	Boots []RolloutBoot `json:"boots"`
+	Boots []RolloutBoot `json:"boots"` // as far as this controller remembers them: the last four of each node
 
-	WereOff    []string    `json:"were_off,omitempty"` // nodes that were off when their wave began, and report now
+	Results   []fleet.NodesResult `json:"results,omitempty"`    // what happened to each node, if it is Frozen
+	NotFrozen string              `json:"not_frozen,omitempty"` // why it is not, although the operation has ended
+
+	WereOff    []string    `json:"were_off,omitempty"` // nodes that were off when their wave began, and came later
 	Pauses     []Pause     `json:"pauses,omitempty"`   // as far as the history goes back
 	Statistics *Statistics `json:"statistics,omitempty"`
 
@@ -41,8 +43,29 @@ type RolloutBoot struct {
 	FromNodes       int64              `json:"from_nodes"`
 }
 
-// Report returns how the nodes of a rollout booted. boots returns the remembered boots of a node, the latest first.
-func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) RolloutReport {
+// Boots returns the remembered boots of a node, the latest first.
+type Boots func(node string) []fleet.Boot
+
+// Report returns how the nodes of an operation booted until its end.
+func (c Cluster) Report(r fleet.Rollout, boots Boots) RolloutReport {
+	_, boots = c.AtEnd(r, boots)
+	report := c.observe(r, boots)
+	switch result, isFrozen := c.resultOf(r); {
+	case isFrozen:
+		report.restore(result)
+	case report.Freezing:
+		report.NotFrozen = "the leader freezes it within a minute"
+	case r.State.Ended() && !c.State.CanSkip():
+		report.NotFrozen = "the cluster's format is below 18; later operations get frozen reports once a change has " +
+			"raised it, such as: samara cluster set --bmc-check on"
+	case r.State.Ended() && r.StartRevision == 0:
+		report.NotFrozen = "the operation began before the cluster had format 18"
+	}
+	return report
+}
+
+// observe returns a report from what controllers have observed.
+func (c Cluster) observe(r fleet.Rollout, boots Boots) RolloutReport {
 	view := c.View(r)
 	report := RolloutReport{RolloutView: view, Boots: []RolloutBoot{}}
 	for i, began := range view.WavesBegun {

@@ -33,11 +33,7 @@ func TestAReportKeepsPausesAndNodesThatWereOff(t *testing.T) {
 	}
 }
 
-func reportOf(s *scenario) RolloutReport {
-	return s.Report(s.one(), func(node string) []fleet.Boot {
-		return append([]fleet.Boot{s.Latest[node]}, s.earlier[node]...)
-	})
-}
+func reportOf(s *scenario) RolloutReport { return s.Report(s.one(), s.boots) }
 
 func TestAReportHasTheFirstBootOfEachNodeWithTheTarget(t *testing.T) {
 	play(t, func(s *scenario) (lines []string) {
@@ -58,7 +54,7 @@ func TestAReportHasTheFirstBootOfEachNodeWithTheTarget(t *testing.T) {
 			boots => c1 in wave 1*
 			boots, wave => c1 in wave 1*
 			wave, +1m, boots => c1 in wave 1* | were off: c1
-			aborted, +1m, boots => c1 in wave 1* | were off: c1
+			aborted, +1m, boots => -
 			boots, wave, +1m, boots => c1 in wave 1*
 	`)
 }

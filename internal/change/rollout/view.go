@@ -56,6 +56,11 @@ type RolloutView struct {
 	// Superseded is set if the rollout is done, and a later version of its image is the current one.
 	Superseded bool `json:"superseded,omitempty"`
 
+	// Frozen means that the view shows the nodes as they were at its end, and never changes but for its advice.
+	Frozen bool `json:"frozen,omitempty"`
+	// Freezing means that it has ended, and that the leader is about to freeze it.
+	Freezing bool `json:"freezing,omitempty"`
+
 	Remaining time.Duration `json:"remaining_ns,omitempty"`          // see Remaining
 	Peak      Load          `json:"peak,omitzero"`                   // only in the answer to its start
 	Downloads []Download    `json:"downloads,omitempty"`             // likewise
@@ -64,13 +69,26 @@ type RolloutView struct {
 	Description Description `json:"description,omitzero"` // only in answers of the API
 }
 
-// View returns a rollout with what its nodes do.
+// View returns an operation with what its nodes do, or with what they had done at its end.
 func (c Cluster) View(r fleet.Rollout) RolloutView {
 	view := RolloutView{Rollout: r, Ready: make([]int, len(r.Waves)), Busy: []string{}, Off: []string{}}
-	if KindOf(r).takesAnyBoot {
-		c.addRollout(&view)
+	if result, isFrozen := c.resultOf(r); isFrozen {
+		all := view.CountNodes()
+		view = frozenView(result)
+		if isKept(c.State, r) && view.CountNodes() == all {
+			view.Rollout, _ = c.State.Rollout(r.Name)
+		}
+		r = view.Rollout
+	} else {
+		if KindOf(r).takesAnyBoot {
+			c.addRollout(&view)
+		}
+		c.addStages(&view)
+		view.Freezing = AwaitsResult(c.State, r)
 	}
-	c.addStages(&view)
+	if isKept(c.State, r) {
+		view.Pinned, view.Superseded = pinnedNodes(c.State, r), isSuperseded(c.State, r)
+	}
 	omitted := map[string][]string{}
 	for _, node := range slices.SortedFunc(maps.Keys(r.LeftOut), hostlist.Compare) {
 		omitted[r.LeftOut[node].Reason] = append(omitted[r.LeftOut[node].Reason], node)
@@ -84,8 +102,7 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 func (c Cluster) addRollout(view *RolloutView) {
 	r := view.Rollout
 	view.Remaining = Remaining(r, c.Latest, c.Now)
-	view.Pinned, view.Superseded = pinnedNodes(c.State, r), isSuperseded(c.State, r)
-	view.Lacking = c.lackingTarget(r, view.Superseded)
+	view.Lacking = c.lackingTarget(r, isSuperseded(c.State, r))
 	lacking := setOf(view.Lacking)
 	for i, wave := range r.Waves {
 		for _, node := range wave {

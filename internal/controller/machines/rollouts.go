@@ -90,9 +90,10 @@ type Updater interface {
 
 // A term is what the leader remembers until it leads no more.
 type term struct {
-	elected time.Time
-	runs    map[string]*run  // of the active operations, by name
-	unfit   []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
+	elected   time.Time
+	electedAt fleet.Revision   // of the state at that time
+	runs      map[string]*run  // of the active operations, by name
+	unfit     []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
 
 	interrupted   fleet.Revision // see rollout.LastInterruption
 	interruptSeen time.Time
@@ -160,12 +161,13 @@ func (r *Rollouts) lead(leading context.Context) {
 	}
 }
 
-// watchStarts calls started for each state in which an operation has not begun its first wave, until ctx ends.
+// watchStarts calls started for each state in which an operation has not begun its first wave or awaits its
+// result, until ctx ends.
 func (r *Rollouts) watchStarts(ctx context.Context, started func()) {
 	state, err := r.log.Wait(ctx, 0)
 	for ; err == nil; state, err = r.log.Wait(ctx, state.Revision()) {
 		for one := range state.Operations() {
-			if one.State == fleet.RolloutRunning && one.Wave() == 0 {
+			if one.State == fleet.RolloutRunning && one.Wave() == 0 || rollout.AwaitsResult(state, one) {
 				started()
 			}
 		}
@@ -178,6 +180,7 @@ func (r *Rollouts) BeginTerm() {
 		Schedulers: r.Schedulers, State: r.log.State, Orders: r.schedulerOrders,
 		Present: r.machines.journal.Present, Now: r.now,
 	}}
+	r.electedAt = r.log.State().Revision()
 	r.waves.Journal = r.machines.journal
 }
 
@@ -214,6 +217,7 @@ func (r *Rollouts) Step(leading context.Context, start func(func())) {
 			turns++
 		}
 	}
+	r.recordResults(leading)
 	for name := range r.runs {
 		if _, exists := r.log.State().Rollout(name); !exists {
 			r.endRun(name)

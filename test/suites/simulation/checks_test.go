@@ -52,6 +52,7 @@ const (
 	restoreActs         check = "an operation acts after a restore"
 	returnedTooEarly    check = "a node is returned before what it needs is ready"
 	diskErased          check = "a disk is erased without an order, or by a repair"
+	reportChanges       check = "the report of an operation that has ended is not frozen"
 	panicked            check = "panic"
 )
 
@@ -84,13 +85,14 @@ type history struct {
 	lastStep   time.Duration              // when an operation last changed
 	clockSet   time.Duration              // when a clock last jumped
 	restored   fleet.Revision             // of the last restore
+	reports    map[string]string          // of the operations that have ended, as they were frozen
 	happened   map[happening]int
 }
 
 func newHistory() history {
 	return history{
 		waves: map[string][]time.Duration{}, started: map[string]time.Duration{}, shownDead: map[string][]string{},
-		approvals: map[string]proposal{}, happened: map[happening]int{},
+		approvals: map[string]proposal{}, happened: map[happening]int{}, reports: map[string]string{},
 	}
 }
 
@@ -352,6 +354,7 @@ func (w *world) isTrue(name string) bool {
 // compareEnds is compare, and also checks that every problem has ended that is no longer true.
 func (w *world) compareEnds() violations {
 	found := w.compare()
+	w.compareReports(&found)
 	open := map[string]bool{}
 	for _, e := range w.recorded {
 		if e.ID.Seq > w.controllers[0].process.followed[e.ID.Origin] {

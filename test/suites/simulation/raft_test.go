@@ -118,6 +118,9 @@ func (l *replicatedLog) commit(e proposal) (fleet.Revision, error) {
 	}
 	l.noteCommit(e, before, l.committed.State())
 	l.leader.apply(l.committed.State())
+	if result, ok := e.Command.(fleet.RecordResult); ok {
+		l.noteResult(result)
+	}
 	l.replicate()
 	return revision, err
 }
@@ -140,6 +143,10 @@ type replica struct {
 }
 
 func (r replica) State() fleet.State { return r.process.state }
+
+func (r replica) StateAt(rev fleet.Revision) (fleet.State, bool) {
+	return r.process.world.log.committed.StateAt(rev)
+}
 
 // Read returns the newest state, if the process reaches a leader with a quorum.
 func (r replica) Read(context.Context, fleet.Consistency) (fleet.State, error) {
