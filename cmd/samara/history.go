@@ -133,7 +133,8 @@ func newRollback(a *app) *cobra.Command {
 		Long: `Restore nodes, profiles, networks, overlays and cluster settings of an earlier
 revision, including passwords. The rollback is a new revision in the history and
 can be undone in the same way. Images are not changed: "samara image promote" goes
-back to an older version.
+back to an older version. The flag --rollback of a rollout is something else: it
+returns the nodes of a failing rollout to what they ran.
 
 A warning names each rollout whose waves the rollback undoes. A rollout that is
 still running is paused first.

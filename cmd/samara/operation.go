@@ -18,13 +18,8 @@ import (
 )
 
 func newOperation(a *app) *cobra.Command {
-	k := operations()
 	cmd := group("operation", "Follow, pause or abort maintenance, ordered power, repairs and rollouts",
-		newOperationList(a), newRolloutStatus(a, k), newRolloutWatch(a, k), newRolloutReport(a, k),
-		a.newRolloutChange(k, "pause", "Let no further node of an operation begin", fleet.RolloutPaused),
-		a.newRolloutChange(k, "resume", "Continue a paused operation", fleet.RolloutRunning),
-		a.newRolloutChange(k, "abort", "End an operation, and leave its nodes as they are", fleet.RolloutAborted),
-		newOperationSkip(a))
+		append(operations().commands(a), newOperationList(a), newOperationSkip(a))...)
 	cmd.Long = `Whatever takes nodes out of service or brings them back is an operation: a
 rollout, the start or end of a maintenance, "power" and "reboot" with --drain or
 --wait, the stop or start of the cluster, a repair, or a burn-in. The controllers
@@ -41,22 +36,32 @@ reboot it, and "operation skip" takes it out of any.`
 }
 
 func newOperationList(a *app) *cobra.Command {
+	var reports bool
 	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List operations, the latest first",
-		Example: "  samara operation list",
+		Example: "  samara operation list\n  samara operation list --reports",
 		Args:    cobra.NoArgs,
 	}
+	cmd.Flags().BoolVar(&reports, "reports", false, "list all that have a frozen report, and not the last 20 of each kind")
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		all, err := c.Operations(ctx, "")
-		t := table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
-		for _, v := range all {
-			t.add(v.Name, string(v.State), fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)),
-				ago(v.Started, time.Now()), fleet.FoldNames(v.Nodes()))
+		if reports {
+			rows, err := api.ListReports.Get(ctx, c)
+			return operationList(rows, rows), err
 		}
-		return result{data: all, table: t, names: namesOfRollouts(all)}, err
+		all, err := c.Operations(ctx, "")
+		return operationList(all, mapSlice(all, api.RolloutView.Row)), err
 	})
+}
+
+func operationList(data any, rows []rollout.ListedOperation) result {
+	t := table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
+	for _, r := range rows {
+		t.add(r.Name, string(r.State), fmt.Sprintf("%d/%d", r.Done, r.Count), fmt.Sprint(r.Failed),
+			ago(r.Started, time.Now()), r.Nodes)
+	}
+	return result{data: data, table: t, names: mapSlice(rows, func(r rollout.ListedOperation) string { return r.Name })}
 }
 
 func newOperationSkip(a *app) *cobra.Command {

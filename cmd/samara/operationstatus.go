@@ -39,6 +39,16 @@ func operations() operationKind {
 	return operationKind{fleet.ObjectOperation, "an operation", "cluster-stop-412", (*api.Client).Operations}
 }
 
+// commands returns the subcommands that both have.
+func (k operationKind) commands(a *app) []*cobra.Command {
+	return []*cobra.Command{
+		newRolloutStatus(a, k), newRolloutWatch(a, k), newRolloutReport(a, k),
+		a.newRolloutChange(k, "pause", "Let no further node of "+k.one+" begin", fleet.RolloutPaused),
+		a.newRolloutChange(k, "resume", "Continue "+k.one+", and count failures from zero", fleet.RolloutRunning),
+		a.newRolloutChange(k, "abort", "End "+k.one+", and return nodes that never ran its target", fleet.RolloutAborted),
+	}
+}
+
 func (k operationKind) use(verb string) string { return verb + " [" + strings.ToUpper(k.noun) + "]" }
 
 // examples returns the examples of a command from its arguments, in which NAME stands for a name.
@@ -189,6 +199,9 @@ func joinRollouts(all []api.RolloutView) string {
 
 const rolloutPoll = 2 * time.Second
 
+// freezingPolls is how often a command asks again until the leader has frozen an operation that has ended.
+const freezingPolls = 4
+
 // pollPause returns the time between two requests for the status of an operation, given how long the last one took.
 // The status of a large cluster costs a controller more, and so is asked for less often.
 func pollPause(took time.Duration) time.Duration {
@@ -199,13 +212,17 @@ func pollPause(took time.Duration) time.Duration {
 func (k operationKind) follow(
 	ctx context.Context, cmd *cobra.Command, c *api.Client, args []string, show func(api.RolloutView, string) error,
 ) (api.RolloutView, error) {
-	for last := ""; ; {
+	for last, patience := "", freezingPolls; ; {
 		asked := time.Now()
 		v, err := k.find(ctx, cmd, c, args)
 		if err != nil && (last == "" || !isTemporary(err)) {
 			return v, err
 		}
-		if err == nil {
+		switch {
+		case err != nil:
+		case v.Freezing && patience > 0:
+			args, patience = []string{v.Name}, patience-1
+		default:
 			args = []string{v.Name}
 			if line := watchLine(v); line != last {
 				last = line

@@ -19,7 +19,7 @@ import (
 )
 
 func newPower(a *app) *cobra.Command {
-	return group("power", "Switch machines on and off by their BMCs",
+	cmd := group("power", "Switch machines on and off by their BMCs",
 		a.newPowerAction(power.Status, "Show which machines are on"),
 		a.newPowerAction(power.On, "Switch machines on; they boot from the network"),
 		a.newPowerAction(power.Soft, "Ask machines to shut down"),
@@ -28,13 +28,25 @@ func newPower(a *app) *cobra.Command {
 		a.newPowerAction(power.Reset, "Reset machines without a loss of power"),
 		newPowerTrust(a),
 		newPowerCheck(a))
+	cmd.Long = `Switch machines on and off by their BMCs.
+
+  to switch nodes on   samara power on NODES --wait
+  to reboot them       samara reboot NODES --drain
+  to follow either     samara operation watch
+
+Without --wait or --drain, a command acts at once and needs no quorum, but ignores
+jobs, order and pace. "cycle" and "reset" are for a machine that hangs.`
+	return cmd
 }
 
 func newReboot(a *app) *cobra.Command {
 	cmd := a.newPowerAction(api.PowerReboot, "Reboot nodes")
 	cmd.Long = `Reboot nodes. Those that run shut down in order; the BMCs of those that do not
-answer switch them off and on. "samara node list" shows how they boot.`
-	cmd.Example = "  samara reboot 'n[001-100]'\n  samara reboot '&reboot_pending=true'"
+answer switch them off and on.
+
+Use --drain, which waits for jobs and keeps to budgets, order and pace. Without
+it, the nodes reboot at once, also without a quorum.`
+	cmd.Example = "  samara reboot 'n[001-100]' --drain\n  samara reboot '&reboot_pending=true' --drain"
 	return cmd
 }
 
@@ -45,6 +57,9 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: string(action) + " NODES", Short: short, Args: cobra.MinimumNArgs(1), ValidArgsFunction: a.completeNodes,
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
+	}
+	if action == power.On {
+		cmd.Example = "  samara power on 'n[001-100]' --wait\n  samara power on @rack3 --wait"
 	}
 	var none any
 	if action == power.Status {

@@ -13,13 +13,12 @@ import (
 )
 
 func newRollout(a *app) *cobra.Command {
-	k := rollouts()
-	return group("rollout", "Move nodes to an image version or a configuration in waves",
-		newRolloutStart(a), newRolloutStatus(a, k), newRolloutWatch(a, k), newRolloutList(a), newRolloutReport(a, k),
-		newRolloutPromote(a),
-		a.newRolloutChange(k, "pause", "Begin no further wave of a rollout", fleet.RolloutPaused),
-		a.newRolloutChange(k, "resume", "Continue a paused rollout, and count failures from zero", fleet.RolloutRunning),
-		a.newRolloutChange(k, "abort", "End a rollout, and return nodes that never ran its target", fleet.RolloutAborted))
+	cmd := group("rollout", "Move nodes to an image version or a configuration in waves",
+		append(rollouts().commands(a), newRolloutStart(a), newRolloutList(a), newRolloutPromote(a))...)
+	cmd.Long = `Move nodes to an image version or a configuration in waves. A rollout is an
+operation: follow, pause or abort it with "samara operation". The commands of the
+same names here leave the other operations out.`
+	return cmd
 }
 
 func newRolloutStart(a *app) *cobra.Command {
@@ -34,8 +33,9 @@ profile and kind of hardware. Once they are ready and have passed their health
 checks, the next wave begins, up to four times as large as all before it
 together. If more nodes fail than --max-failures allows, or all of a wave, or the
 last canary of a kind, the rollout is paused. With --rollback, all its nodes
-return to what they had. Within a wave, nodes wait for the settings after,
-max_down, rack_max_starting and max_starting.
+return to what they had; unlike "samara rollback", that undoes no edit of the
+configuration. Within a wave, nodes wait for the settings after, max_down,
+rack_max_starting and max_starting.
 
 Nodes with the setting scheduler or drain reboot when they have no jobs; on
 others, jobs end. Nodes in maintenance are left out. Nodes that are off stay off,
@@ -205,16 +205,15 @@ func newRolloutList(a *app) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List rollouts",
-		Long: `List rollouts, the latest first. REACHED counts the nodes whose wave has begun.
-READY counts those that are up with the rollout's target now, so it can fall
-after the rollout has ended.`,
+		Long: `List rollouts, the latest first. REACHED counts the nodes whose wave has begun,
+and DONE those that have become ready with the target.`,
 		Example: "  samara rollout list",
 		Args:    cobra.NoArgs,
 	}
 	return a.showCommand(cmd,
 		func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 			all, err := api.ListRollouts.Get(ctx, c)
-			t := table{head: []string{"NAME", "TARGET", "STATE", "WAVE", "READY", "FAILED", "STARTED", "REACHED"}}
+			t := table{head: []string{"NAME", "TARGET", "STATE", "WAVE", "DONE", "FAILED", "STARTED", "REACHED"}}
 			for _, v := range all {
 				t.add(v.Name, v.Describe(), string(v.State), fmt.Sprintf("%d/%d", v.Wave(), len(v.Waves)),
 					fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)), ago(v.Started, time.Now()),

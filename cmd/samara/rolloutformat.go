@@ -15,7 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-// rolloutSummary returns "debian-5: running, wave 2 of 4, 3 of 40 nodes ready, 1 failed, about 12 min left".
+// rolloutSummary returns "debian-5: running, wave 2 of 4, 3 of 40 nodes done, 1 failed, about 12 min left".
 func rolloutSummary(v api.RolloutView) string { return v.Name + ": " + v.Summary() }
 
 func formatRollout(v api.RolloutView) string { return formatRolloutWith(v, table.String) }
@@ -36,10 +36,7 @@ func formatRolloutWith(v api.RolloutView, formatWaves func(table) string) string
 	for _, f := range slices.Concat(d.Facts, d.Forecast) {
 		text += fmt.Sprintf("%-7s %s\n", f.Name, f.Text)
 	}
-	t := table{head: []string{"WAVE", "NODES", "READY", "FAILED", "STATE"}}
-	if !rollout.KindOf(v.Rollout).IsRollout { // its nodes may be off when it is done with them
-		t.head[2] = "DONE"
-	}
+	t := table{head: []string{"WAVE", "NODES", "DONE", "FAILED", "STATE"}}
 	for _, w := range d.Waves {
 		t.add(fmt.Sprint(w.Number), w.Nodes, fmt.Sprintf("%d/%d", w.Ready, w.Count), fmt.Sprint(w.Failed), w.State)
 	}

@@ -5,7 +5,9 @@ import (
 	_ "embed" // the page
 	"fmt"
 	"html/template"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,30 +21,39 @@ import (
 
 func newRolloutReport(a *app, k operationKind) *cobra.Command {
 	var page string
+	var times bool
 	cmd := &cobra.Command{
 		Use:   k.use("report"),
-		Short: "Show how long the waves of " + k.one + " took, and why; default: the latest",
-		Long: `Show how long the waves of ` + k.one + ` took, in which part of their boot
-nodes spent the time, who sent them the image, which were off or failed, and each
-pause. Controllers remember the last four boots of each node, so make the report
-soon.`,
-		Example:           k.examples("report NAME", "report NAME --html NAME.html"),
+		Short: "Show which nodes " + k.one + " reached, and how long it took; default: the latest",
+		Long: `Show which nodes ` + k.one + ` reached, which it left out and why, in which part
+of their boot nodes spent the time, who sent them the image, and each pause. The
+report is frozen at the end. "samara operation list --reports" has the names of
+older ones.`,
+		Example:           k.examples("report NAME", "report NAME --times", "report NAME --html NAME.html"),
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completeArgs(1, k.names),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				v, err := k.find(ctx, cmd, c, args)
+				if len(args) == 0 {
+					latest, err := k.find(ctx, cmd, c, nil)
+					if err != nil {
+						return result{}, err
+					}
+					args = []string{latest.Name}
+				}
+				r, err := api.ReportRollout.Get(ctx, c, args[0])
 				if err != nil {
 					return result{}, err
 				}
-				r, err := api.ReportRollout.Get(ctx, c, v.Name)
-				if err != nil || page == "" {
-					return result{data: r, text: summarizeReport(r).String()}, err
+				s := summarizeReport(r)
+				if page == "" {
+					return result{data: r, text: s.String() + formatResults(r.Results, times)}, nil
 				}
-				return result{data: r, text: page + "\n"}, writePage(page, summarizeReport(r))
+				return result{data: r, text: page + "\n"}, writePage(page, s)
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&times, "times", false, "list when each node was done, or why it was not")
 	cmd.Flags().StringVar(&page, "html", "", "write a page with charts to a `file`, and print its name")
 	return cmd
 }
@@ -51,6 +62,7 @@ soon.`,
 type reportSummary struct {
 	rollout.RolloutReport
 	Title    string
+	Validity string // whether the report of an operation that has ended can change
 	Failures []rollout.FailureGroup
 	Sources  string   // who sent the image
 	Absent   []string // a line for each kind of nodes that are off, or were
@@ -63,6 +75,11 @@ func summarizeReport(r rollout.RolloutReport) reportSummary {
 	}
 	v := r.RolloutView
 	s := reportSummary{RolloutReport: r, Title: rolloutSummary(v), Failures: v.Failures()}
+	if r.Frozen {
+		s.Validity = "This report was frozen at the end, " + dateTime(r.Ended) + "."
+	} else if r.NotFrozen != "" {
+		s.Validity = "This report is not frozen, and shows the nodes as they are now: " + r.NotFrozen
+	}
 	s.Absent = v.OffLines(hostlist.Fold)
 	s.Absent = append(s.Absent, mapSlice(v.SkipLines(), printable)...)
 	for i, f := range s.Failures {
@@ -90,9 +107,40 @@ func (s reportSummary) NodesOf(wave int) string { return fleet.FoldNames(s.Waves
 
 func clockTime(t time.Time) string { return t.Local().Format(time.TimeOnly) }
 
+func dateTime(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.Local().Format(time.DateTime + " MST")
+}
+
+// formatResults returns a table of the nodes with each outcome, or of those with each outcome, time and reason.
+func formatResults(results []fleet.NodesResult, withTimes bool) string {
+	if len(results) == 0 {
+		return ""
+	}
+	t := table{head: []string{"OUTCOME", "NODES"}}
+	if withTimes {
+		t.head = append(t.head, "AT", "REASON")
+		for _, r := range results {
+			t.add(r.Outcome, r.Nodes, dateTime(r.At), printable(r.Reason))
+		}
+		return "\n" + t.String()
+	}
+	nodes := map[string][]string{}
+	for _, r := range results {
+		names, _ := hostlist.Expand(r.Nodes) // a controller has folded them
+		nodes[r.Outcome] = append(nodes[r.Outcome], names...)
+	}
+	for _, outcome := range slices.Sorted(maps.Keys(nodes)) {
+		t.add(outcome, hostlist.Fold(nodes[outcome]))
+	}
+	return "\n" + t.String()
+}
+
 // String returns the report as text.
 func (s reportSummary) String() string {
-	head := []string{"WAVE", "NODES", "BEGAN", "TOOK", "READY", "FAILED"}
+	head := []string{"WAVE", "NODES", "BEGAN", "TOOK", "DONE", "FAILED"}
 	slow := table{head: []string{"SLOWEST", "WAVE", "TOOK"}}
 	for _, part := range s.Statistics.Parts {
 		head, slow.head = append(head, strings.ToUpper(part)), append(slow.head, strings.ToUpper(part))
@@ -106,7 +154,7 @@ func (s reportSummary) String() string {
 	for _, b := range s.Statistics.Slowest {
 		slow.add(append([]string{b.Node, fmt.Sprint(b.Wave), spanOrDash(b.Took)}, mapSlice(b.Parts, spanOrDash)...)...)
 	}
-	text := s.Title + "\n\n" + waves.String()
+	text := strings.TrimSpace(s.Title+"\n"+s.Validity) + "\n\n" + waves.String()
 	if len(s.Statistics.Slowest) > 0 {
 		text += "\n" + slow.String()
 	}
@@ -150,6 +198,7 @@ func writePage(file string, s reportSummary) error {
 	page, err := template.New("report").Funcs(template.FuncMap{
 		"span":    spanOrDash,
 		"clock":   clockTime,
+		"date":    dateTime,
 		"day":     func(t time.Time) string { return t.Local().Format(time.DateOnly) },
 		"total":   total,
 		"parts":   func() []string { return s.Statistics.Parts },
@@ -202,7 +251,7 @@ func newProgressChart(s reportSummary) progressChart {
 	}
 	first, last := s.WavesBegun[0], s.Statistics.ReadyAt[len(s.Statistics.ReadyAt)-1]
 	x := func(t time.Time) float64 {
-		return chartWidth * t.Sub(first).Seconds() / max(last.Sub(first).Seconds(), 1)
+		return chartWidth * max(t.Sub(first).Seconds(), 0) / max(last.Sub(first).Seconds(), 1)
 	}
 	y := func(nodes int) float64 { return chartHeight * (1 - float64(nodes)/float64(c.Nodes)) }
 	var line strings.Builder

@@ -49,12 +49,12 @@ func TestReportShowsWhereTheTimeWent(t *testing.T) {
 	clock := func(minutes int) string {
 		return testNow.Add(time.Duration(minutes) * time.Minute).Local().Format("15:04:05")
 	}
-	want := fmt.Sprintf(`debian-5: done, wave 3 of 3, 12 of 13 nodes ready, 1 failed
+	want := fmt.Sprintf(`debian-5: done, wave 3 of 3, 12 of 13 nodes done, 1 failed
 
-WAVE  NODES    BEGAN     TOOK   READY  FAILED  FIRMWARE  KERNEL  IMAGE  SYSTEM  CHECKS
-1     n1       %s  2m18s  1      0       1m00s     10s     21s    32s     5.0s
-2     n[2-5]   %s  2m21s  4      0       1m01s     10s     21s    32s     5.0s
-3     n[6-13]  %s  2m25s  7      1       1m04s     10s     21s    32s     5.0s
+WAVE  NODES    BEGAN     TOOK   DONE  FAILED  FIRMWARE  KERNEL  IMAGE  SYSTEM  CHECKS
+1     n1       %s  2m18s  1     0       1m00s     10s     21s    32s     5.0s
+2     n[2-5]   %s  2m21s  4     0       1m01s     10s     21s    32s     5.0s
+3     n[6-13]  %s  2m25s  7     1       1m04s     10s     21s    32s     5.0s
 
 SLOWEST  WAVE  TOOK   FIRMWARE  KERNEL  IMAGE  SYSTEM  CHECKS
 n13      3     2m15s  1m07s     10s     21s    32s     5.0s
@@ -118,5 +118,28 @@ func TestAReasonDoesNotHideWhatBlocksARollout(t *testing.T) {
 	v.State, v.Reason = fleet.RolloutPaused, "by mia"
 	if got, want := formatReasons(v), "\nwarning: no canary runs\n\npaused: by mia\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAFrozenReportNamesTheOutcomeOfEachNode(t *testing.T) {
+	r := exampleReport()
+	r.Frozen, r.Ended, r.Results = true, testNow, []fleet.NodesResult{
+		{Nodes: "n1", Outcome: "done", At: testNow}, {Nodes: "n2", Outcome: "done", At: testNow.Add(time.Hour)},
+		{Nodes: "n7", Outcome: "failed", Reason: "no\x1bGPU"},
+	}
+	s, file := summarizeReport(r), filepath.Join(t.TempDir(), "report.html")
+	if err := writePage(file, s); err != nil {
+		t.Fatal(err)
+	}
+	page, _ := os.ReadFile(file)
+	for want, got := range map[string]string{
+		"frozen at the end, " + dateTime(testNow):             s.String(),
+		"done     n[1-2]\nfailed   n7":                        formatResults(r.Results, false),
+		"done     n2     " + dateTime(r.Results[1].At):        formatResults(r.Results, true),
+		"<td>done<td>n2<td>" + dateTime(r.Results[1].At)[:19]: string(page),
+	} {
+		if !strings.Contains(got, want) || strings.Contains(formatResults(r.Results, true), "\x1b") {
+			t.Errorf("got no %q in:\n%s", want, got)
+		}
 	}
 }

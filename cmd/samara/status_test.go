@@ -131,7 +131,7 @@ ready        300  #############################
 image        100  #########
 quarantined  1    #
 
-rollout debian-5: running, wave 1 of 2, 1 of 3 nodes ready, about 5 min left
+rollout debian-5: running, wave 1 of 2, 1 of 3 nodes done, about 5 min left
 
 debian:3: nodes 311/312 complete, 1 fetching at 0 B/s; controllers sent 1.03 images
 
