@@ -188,7 +188,11 @@ func (c Cluster) resultOf(r fleet.Rollout) (_ fleet.Result, isFrozen bool) {
 		p.Reason = "its reason may name other nodes"
 		own.Pauses = append(own.Pauses, p)
 	}
-	own.Slowest = slices.DeleteFunc(slices.Clone(result.Slowest), func(b fleet.BootResult) bool { return isHidden(b.Node) })
+	for _, b := range result.Slowest {
+		if !isHidden(b.Node) {
+			own.Slowest = append(own.Slowest, b)
+		}
+	}
 	for _, wave := range result.Waves {
 		all := wave.Nodes
 		wave.Nodes = nil

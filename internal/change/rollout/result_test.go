@@ -125,7 +125,8 @@ func TestTheResultOfTenThousandNodesIsSmall(t *testing.T) {
 	for i := range nodes { // in no order, within three hours
 		node := fmt.Sprintf("n%04d", i)
 		r.Waves[0] = append(r.Waves[0], node)
-		r.Progress[node] = fleet.NodeStage{Stage: fleet.StageDone, Since: l.now.Add(time.Duration(i*7919%nodes) * time.Second)}
+		at := l.now.Add(time.Duration(i*7919%nodes) * time.Second)
+		r.Progress[node] = fleet.NodeStage{Stage: fleet.StageDone, Since: at}
 	}
 	text, err := json.Marshal(l.cluster().Freeze(r, nil))
 	if t.Log(len(text)); err != nil || len(text) > 80<<10 {
