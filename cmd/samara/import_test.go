@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,5 +21,27 @@ func TestThePlanOfAnImportLacksTheCopyOfWarewulfsConfiguration(t *testing.T) {
 	got := i.report(&cobra.Command{}, ch).text
 	if strings.Count(got, "resources.warewulf") != 1 || !strings.Contains(got, "kept") || fields[0].Is != `{"a":1}` {
 		t.Errorf("got the fields %v and the plan\n%s\nwant only resources.warewulf2 in the plan", fields, got)
+	}
+}
+
+func TestAnImportFindsTheLastOneBehindManyRecordsOfOperations(t *testing.T) {
+	m, e := fakeCluster(t)
+	conf := filepath.Join(t.TempDir(), "nodes.conf")
+	importWith := func(comment string) {
+		if err := os.WriteFile(conf, []byte("nodes: {n1: {comment: "+comment+"}}\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		mustRun(t, e, "import warewulf -y "+filepath.Dir(conf))
+	}
+	importWith("first")
+	for i := range fleet.MaxHistory {
+		hold := fleet.HoldNodes{Names: []string{"n1"}, Hold: i%2 == 0}
+		if _, err := m.Propose(t.Context(), fleet.Entry{Command: hold}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	importWith("second")
+	if n, _ := m.State().Node("n1"); n.Comment != "second" {
+		t.Errorf("got the comment %q, want that of the second import", n.Comment)
 	}
 }

@@ -158,6 +158,10 @@ const overlayFiles = "files"
 // as edited.
 func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration) (migrate.Edited, error) {
 	history, err := c.History(ctx, api.HistoryQuery{Limit: fleet.MaxHistory})
+	for page := history; err == nil && len(page) == fleet.MaxHistory; { // records of operations come on top of that bound
+		page, err = c.History(ctx, api.HistoryQuery{Limit: fleet.MaxHistory, Before: page[len(page)-1].Revision})
+		history = append(history, page...)
+	}
 	if err != nil {
 		return nil, err
 	}
