@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,11 +28,12 @@ func newHistory(a *app) *cobra.Command {
 		Long: `List the latest changes, newest first: revision, time, author, what was changed,
 and the message given with -m. With an object, such as node/n1, profile/gpu,
 image/debian, controller/head2, user/mia or cluster, list only its changes. The
-cluster keeps the last thousand changes.
+cluster keeps the last thousand changes, and from format 18 on, beside them, a
+thousand records of operations, holds and silences.
 
 "samara diff" shows changes of nodes, profiles, networks and cluster settings
-field by field and those of overlays line by line, and "samara rollback" undoes
-them.`,
+field by field and those of overlays line by line, and "samara revert" undoes
+one.`,
 		Example: `  samara history -n 5
   samara history image/debian
   samara history --before 1200 -o json`,
@@ -60,6 +62,9 @@ func historyTable(entries []api.HistoryEntry, whole bool) table {
 	t := table{head: []string{"REVISION", "TIME", "AUTHOR", "CHANGE", "MESSAGE"}}
 	for _, e := range entries {
 		changes, rest := difference.DescribeRenames(e.Renamed, e.Changed)
+		if undo := e.Describe(); undo != "" {
+			changes = slices.Insert(changes, 0, undo)
+		}
 		for _, n := range rest {
 			changes = append(changes, summarize(n, whole))
 		}
@@ -124,6 +129,44 @@ it seems to hold a key, a password or a token. Secret files are only named.`,
 	})
 }
 
+func newRevert(a *app) *cobra.Command {
+	var o api.ChangeOptions
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "revert REVISION",
+		Short: "Undo one change of the configuration, and keep all later ones",
+		Long: `Undo one change of nodes, profiles, networks, overlays or cluster settings, field
+by field. Later changes stay, and so does what Samara wrote, such as the images
+of a rollout. The revert is a new revision, and can be reverted too.
+
+If a later change has touched one of the same fields, the command names it and
+changes nothing. A revert that deletes something asks first.`,
+		Example: `  samara history -n 5
+  samara revert 1200 --dry-run
+  samara revert 1200 -m 'wrong rack'`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: a.completeArgs(1, editRevisions),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			rev, err := requireRevision(args[0])
+			if err != nil {
+				return err
+			}
+			what := fmt.Sprintf("revert revision %d and delete ", rev)
+			return a.changeThatMayDelete(cmd, yes, what, o, sender(api.RevertConfig, api.RevertRequest{Revision: rev}))
+		},
+	}
+	yesFlag(cmd, &yes)
+	changeFlags(cmd, &o)
+	return cmd
+}
+
+// editRevisions returns the revisions in the history that have changed the configuration.
+func editRevisions(ctx context.Context, c *api.Client) ([]string, error) {
+	entries, err := c.History(ctx, api.HistoryQuery{Limit: fleet.MaxHistory})
+	entries = slices.DeleteFunc(entries, func(e api.HistoryEntry) bool { return len(e.Changed) == 0 })
+	return mapSlice(entries, func(e api.HistoryEntry) string { return fmt.Sprint(e.Revision) }), err
+}
+
 func newRollback(a *app) *cobra.Command {
 	var o api.ChangeOptions
 	var secrets, yes bool
@@ -134,7 +177,8 @@ func newRollback(a *app) *cobra.Command {
 revision, including passwords. The rollback is a new revision in the history and
 can be undone in the same way. Images are not changed: "samara image promote" goes
 back to an older version. The flag --rollback of a rollout is something else: it
-returns the nodes of a failing rollout to what they ran.
+returns the nodes of a failing rollout to what they ran. To undo only one change,
+use "samara revert".
 
 A warning names each rollout whose waves the rollback undoes. A rollout that is
 still running is paused first.

@@ -237,7 +237,7 @@ func newRoot(e environment) *cobra.Command {
 			newProfileShow(a), newProfileCopy(a), newProfileRename(a), newProfileDelete(a)),
 		group("disks", "Switch disk settings and root modes on or off", newDisksEnable(a), newDisksDisable(a)),
 		newExplain(a),
-		newApply(a), newPlan(a), newExport(a), newHistory(a), newDiff(a), newRollback(a),
+		newApply(a), newPlan(a), newExport(a), newHistory(a), newDiff(a), newRevert(a), newRollback(a),
 		group("import", "Import nodes from other systems",
 			newImportWarewulf(a), newImportXCAT(a), newImportHosts(a), newImportCSV(a)),
 		group("user", "Manage remote users", newUserAdd(a), newUserList(a), newUserSet(a), newUserDelete(a)),

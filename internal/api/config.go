@@ -4,16 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
-	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/precheck"
-	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -29,9 +26,6 @@ var (
 		edits: true, large: true, limit: MaxEdit, query: []Parameter{pruneParam, overwriteParam},
 		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; an empty one " +
 			"is removed. Nodes also keep the fields that Samara wrote."}
-	RollbackConfig = Endpoint[RollbackRequest, Change]{route: "POST /v1/config/rollback", allow: operators, changes: true,
-		edits: true,
-		doc:   "Restore the configuration of a revision."}
 	DiscoverNodes = Endpoint[fleet.SetDiscoverable, Change]{route: "POST /v1/nodes/discover", allow: operators,
 		changes: true, edits: true,
 		doc: "Let unknown machines claim nodes until a time."}
@@ -50,9 +44,11 @@ func (h ConfigHandler) Routes() []Route {
 		PatchConfig.Bind(h.patchConfig),
 		editConfig.Bind(h.editConfig),
 		RollbackConfig.Bind(h.rollback),
+		RevertConfig.Bind(h.revert),
 		DiscoverNodes.Bind(h.discoverNodes),
 		planPatch.Bind(h.planPatch),
 		planRollback.Bind(h.planRollback),
+		planRevert.Bind(h.planRevert),
 		listHistory.Bind(h.history),
 		compareRevisions.Bind(h.compare),
 	}
@@ -90,12 +86,6 @@ type SecretRef struct {
 	Kind  string `json:"kind"` // node or profile
 	Name  string `json:"name"`
 	Field string `json:"field"`
-}
-
-// A RollbackRequest restores the configuration of an earlier revision.
-type RollbackRequest struct {
-	Revision fleet.Revision `json:"revision"`
-	Secrets  bool           `json:"secrets,omitempty"` // also restore secret files, as far as their contents are kept
 }
 
 // MaxEdit bounds an edit in a request, in bytes: as much as an entry of the log holds uncompressed.
@@ -189,68 +179,6 @@ func (h ConfigHandler) editConfig(ctx context.Context, r *Request, edit fleet.Ed
 		}
 		return patch.Prune(edit, state), []fleet.Condition{{Revision: state.Revision()}}, nil
 	})
-}
-
-// rollback restores the configuration of a revision. It warns of images that had another current version then: it does not change
-// images. It also warns of the secret files that it does not restore, and of the rollouts that it undoes.
-//
-// It pauses those rollouts first, so that none begins a wave after the edit. A wave that changes nodes before the pause
-// fails the edit's condition, and the edit is computed again.
-func (h ConfigHandler) rollback(ctx context.Context, r *Request, body RollbackRequest) (Change, error) {
-	release, err := r.slots.recalling.acquire()
-	if err != nil {
-		return Change{}, err
-	}
-	defer release()
-	var undone []ownership.UndoneRollout
-	paused := map[string]bool{}
-	o := EditOptions{Options: precheck.Options{Restores: true}}
-	o.Prepare = func(ctx context.Context) error { return h.pauseUndone(ctx, r, body.Revision, undone, paused) }
-	done, err := h.Changer.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		edit, err := state.Rollback(body.Revision)
-		edit.Secrets, _ = rollbackSecrets(state, body)
-		change, _ := rules.NewChange(state, fleet.Entry{Command: edit}) // if it is refused, it undoes nothing
-		undone = ownership.UndoneBy(change, body.Revision)
-		return edit, []fleet.Condition{{Revision: state.Revision()}}, err
-	})
-	for _, u := range undone {
-		done.Warnings = append(done.Warnings, u.Warning())
-	}
-	for _, name := range slices.Sorted(maps.Keys(paused)) {
-		if err != nil {
-			err = fmt.Errorf("%w; rollout %s was paused for the rollback: samara rollout resume %[2]s", err, name)
-		}
-	}
-	for _, promoted := range r.State.PromotedSince(body.Revision) {
-		done.Warnings = append(done.Warnings, fmt.Sprintf("image %s stays as it is: at revision %d the current version was %d; samara image promote %s", promoted.Name, body.Revision, promoted.Version, promoted))
-	}
-	_, warnings := rollbackSecrets(r.State, body)
-	done.Warnings = slices.Concat(done.Warnings, warnings, rollbackDisksWarning(r.State, body.Revision),
-		rollbackTPMWarnings(r.State, body.Revision))
-	return done, err
-}
-
-// pauseUndone pauses the running ones of the rollouts that a rollback undoes, and adds their names to paused.
-func (h ConfigHandler) pauseUndone(
-	ctx context.Context, r *Request, to fleet.Revision, undone []ownership.UndoneRollout, paused map[string]bool,
-) error {
-	for _, u := range undone {
-		if u.State != fleet.RolloutRunning {
-			continue
-		}
-		_, err := h.Store.Propose(ctx, fleet.Entry{
-			Command: fleet.SetRollout{Name: u.Name, State: fleet.RolloutPaused},
-			If:      []fleet.Condition{{Revision: r.State.Revision()}},
-			At:      r.now().UTC(),
-			Author:  r.Author,
-			Message: fmt.Sprint("rollback to revision ", to),
-		})
-		if err != nil {
-			return fmt.Errorf("pause rollout %s: %w", u.Name, err)
-		}
-		paused[u.Name] = true
-	}
-	return nil
 }
 
 // discoverNodes lets unknown machines become nodes until a time.

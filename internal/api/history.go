@@ -31,6 +31,8 @@ type HistoryEntry struct {
 	Renamed  []difference.NewName      `json:"renamed,omitempty"` // which Changed has as deleted and added
 
 	Operation *fleet.Operation `json:"operation,omitempty"` // on what is not part of the configuration
+
+	difference.Undo
 }
 
 // Bounds on an answer with history.
@@ -82,15 +84,17 @@ func (h ConfigHandler) history(_ context.Context, r *Request, _ None) ([]History
 			r.setNext(beforeParam, formatRevision(entries[limit-1].Revision))
 			break
 		}
+		undo, why := difference.UndoOf(record)
 		entries = append(entries, HistoryEntry{
 			Revision:  record.Revision,
 			At:        record.At,
 			Who:       record.Author,
-			Why:       record.Message,
+			Why:       why,
 			Kind:      record.Kind,
 			Changed:   difference.Summarize(record.Changed, maxHistoryNames),
 			Renamed:   difference.NewNames(record.Changed),
 			Operation: record.Operation,
+			Undo:      undo,
 		})
 	}
 	return entries, nil

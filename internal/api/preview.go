@@ -12,7 +12,9 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/form"
+	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 var (
@@ -24,9 +26,13 @@ var (
 		route: "POST /v1/config/rollback/plan", allow: viewers, readOnly: true, query: []Parameter{whyParam},
 		doc: "Preview a rollback, as the command line shows it.",
 	}
+	planRevert = Endpoint[RevertRequest, ChangePreview]{
+		route: "POST /v1/config/revert/plan", allow: viewers, readOnly: true, query: []Parameter{whyParam},
+		doc: "Preview a revert, as the command line shows it.",
+	}
 )
 
-// A ChangePreview is the dry run of a patch or a rollback, for people.
+// A ChangePreview is the dry run of a patch, a revert or a rollback, for people.
 type ChangePreview struct {
 	Revision     fleet.Revision `json:"revision"`               // the revision that the preview is based on
 	Objects      int            `json:"objects"`                // how many would change
@@ -40,6 +46,9 @@ type ChangePreview struct {
 	// To make exactly this change, send it with each condition as the parameter if, and a patch with this selection.
 	Conditions []string `json:"conditions"`
 	Select     string   `json:"select,omitempty"`
+
+	// If the conditions have failed, but a new preview has the same digest, its conditions may be used without asking.
+	Digest string `json:"digest,omitempty"`
 }
 
 // previewOf returns what the dry run of a change shows. It has no commands and no question yet.
@@ -52,24 +61,36 @@ func previewOf(state fleet.State, c Change) ChangePreview {
 		Consequences: c.Consequences(),
 		Warnings:     c.Warnings,
 		Conditions:   conditionsOf(state, c),
+		Digest:       digestOf(state, c),
 	}
 }
 
 func (h ConfigHandler) planRollback(ctx context.Context, r *Request, q RollbackRequest) (ChangePreview, error) {
+	args := []string{"rollback", fmt.Sprint(q.Revision)}
+	if q.Secrets {
+		args = append(args, "--secrets")
+	}
+	question := fmt.Sprintf("restore the configuration of revision %d, and undo all changes since", q.Revision)
+	return r.previewUndo(args, question, func() (Change, error) { return h.rollback(ctx, r, q) })
+}
+
+func (h ConfigHandler) planRevert(ctx context.Context, r *Request, q RevertRequest) (ChangePreview, error) {
+	args := []string{"revert", fmt.Sprint(q.Revision)}
+	question := fmt.Sprintf("undo revision %d, and keep all later changes", q.Revision)
+	return r.previewUndo(args, question, func() (Change, error) { return h.revert(ctx, r, q) })
+}
+
+// previewUndo calls undo as a dry run. args are those of the same command.
+func (r *Request) previewUndo(args []string, question string, undo func() (Change, error)) (ChangePreview, error) {
 	release, err := r.slots.dryEdits.acquire()
 	if err != nil {
 		return ChangePreview{}, err
 	}
 	defer release()
 	r.DryRun = true
-	r.readNewest(ctx)
-	c, err := h.rollback(ctx, r, q)
+	c, err := undo()
 	if err != nil {
 		return ChangePreview{}, err
-	}
-	args := []string{"rollback", fmt.Sprint(q.Revision)}
-	if q.Secrets {
-		args = append(args, "--secrets")
 	}
 	if why := r.Message(); why != "" {
 		args = append(args, "-m", why)
@@ -77,7 +98,7 @@ func (h ConfigHandler) planRollback(ctx context.Context, r *Request, q RollbackR
 	preview := previewOf(r.State, c)
 	preview.Commands = []string{phrase.Command(args...)}
 	if len(c.Changed) > 0 {
-		preview.Question = fmt.Sprintf("restore the configuration of revision %d, and undo all changes since", q.Revision)
+		preview.Question = question
 	}
 	return preview, nil
 }
@@ -134,6 +155,20 @@ func (r *Request) pinSelection(text string) (string, error) {
 		return folded, err
 	}
 	return strings.Join(names, ","), err
+}
+
+// digestOf returns a hash of what the dry run of a change shows, and of the objects in which it replaces values that it
+// does not show.
+func digestOf(state fleet.State, c Change) string {
+	var hidden fleet.Edit
+	isSecret := func(f Field) bool { return f.Name == nodestate.PasswordPath }
+	for _, d := range c.Changed {
+		if d.Action == "delete" || slices.ContainsFunc(d.Fields, isSecret) {
+			hidden.Deletes = append(hidden.Deletes, fleet.Ref{Kind: d.Kind, Name: d.Name})
+		}
+	}
+	c.Revision = 0
+	return jsonhash.Of([]any{c, state.Unchanged(hidden, len(c.Changed))}, 16)
 }
 
 // conditionsOf returns what the dry run of a change rests on: the configuration, and the images that nodes boot next.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/patience"
@@ -34,6 +35,8 @@ type EditOptions struct {
 	Applies bool
 	// Manager is the part of Samara that makes the edit for a user, such as fleet.ByPowerTrust.
 	Manager string
+	// Undo is what the edit undoes, for the history.
+	Undo difference.Undo
 	// plainID gives the first attempt the id of the request itself. Earlier releases do that for an edit without prune,
 	// and a client may repeat its request with one of them.
 	plainID bool
@@ -173,6 +176,7 @@ func (ch *Changer) propose(
 		conditions = append(conditions, condition)
 	}
 	entry := r.ownEntry(c, conditions...)
+	entry.Message = o.Undo.Message(entry.Message)
 	if edit, ok := c.(fleet.Edit); ok && o.Manager != "" {
 		entry.Command = r.State.Manage(edit, fleet.Manager{By: o.Manager})
 		entry.Message = ownership.Message(r.State, o.Manager, entry.Message)

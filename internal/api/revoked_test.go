@@ -15,6 +15,9 @@ func TestANodeThatWasDeletedWhileItRanIsNamedWhenItReturns(t *testing.T) {
 	rollback := func(r *rig, to fleet.Revision, o ChangeOptions) (Change, error) {
 		return RollbackConfig.Send(t.Context(), r.local(t), RollbackRequest{Revision: to}, o)
 	}
+	revert := func(r *rig, before fleet.Revision, o ChangeOptions) (Change, error) {
+		return RevertConfig.Send(t.Context(), r.local(t), RevertRequest{Revision: before + 1}, o)
+	}
 	add := func(n fleet.Node) undo {
 		return func(r *rig, _ fleet.Revision, o ChangeOptions) (Change, error) {
 			return r.local(t).Edit(t.Context(), fleet.Put(n), o)
@@ -34,6 +37,7 @@ func TestANodeThatWasDeletedWhileItRanIsNamedWhenItReturns(t *testing.T) {
 		want    []string
 	}{
 		"a rollback":           {"ready", deleted, rollback, []string{"samara power cycle n2"}},
+		"a revert":             {"ready", deleted, revert, []string{"samara power cycle n2"}},
 		"an old export":        {"booting", deleted, add(n2), []string{"samara power cycle n2"}},
 		"with a scheduler":     {"ready", deleted, add(scheduled), []string{"samara reboot n2 --drain"}},
 		"under another name":   {"ready", deleted, add(renamed), []string{"samara power cycle login"}},

@@ -116,3 +116,65 @@ func TestARefusedRollbackPausesNothing(t *testing.T) {
 		t.Errorf("got %v and a rollout that is %s, want a conflict and no pause", err, one.State)
 	}
 }
+
+func TestARevertKeepsTheWavesOfAnImageAndPausesTheRolloutOfItsRevision(t *testing.T) {
+	for name, c := range map[string]struct {
+		target func(typo fleet.Revision) fleet.Target
+		image  int
+		state  fleet.RolloutState
+	}{
+		"an image": {func(fleet.Revision) fleet.Target {
+			return fleet.Target{Image: fleet.ImageRef{Name: "debian", Version: 2}}
+		}, 2, fleet.RolloutRunning},
+		"the typo": {func(typo fleet.Revision) fleet.Target { return fleet.Target{Config: typo} }, 1, fleet.RolloutPaused},
+	} {
+		r := newRollbackRig(t)
+		n, _ := r.State().Node("n1")
+		n.KernelArgs = []string{"qiuet"}
+		propose(t, r.memory, fleet.Put(n))
+		typo := r.State().Revision()
+		one := fleet.Rollout{Name: "a", Target: c.target(typo), Waves: [][]string{{"n1"}, {"n2"}}, Timeout: time.Hour}
+		propose(t, r.memory, fleet.StartRollout{Rollout: one}, fleet.StepRollout{Name: "a", Begin: 1})
+		got, err := RevertConfig.Send(t.Context(), r.local(t), RevertRequest{Revision: typo}, ChangeOptions{})
+		n, _ = r.State().Node("n1")
+		one, _ = r.State().Rollout("a")
+		named := slices.ContainsFunc(got.Warnings, func(w string) bool { return strings.HasPrefix(w, "the revert undoes") })
+		if err != nil || n.KernelArgs != nil || n.Image.Version != c.image || one.State != c.state ||
+			named != (c.state == fleet.RolloutPaused) {
+			t.Errorf("%s: got %v, %q, n1 with %s and %q, and a rollout that is %s",
+				name, err, got.Warnings, n.Image, n.KernelArgs, one.State)
+		}
+	}
+}
+
+func TestOnlyAChangeThatConcernsAPlanChangesItsDigest(t *testing.T) {
+	set := func(node, field, value string) Patch {
+		return Patch{Kind: fleet.ObjectNode, Select: node, Set: []FieldValue{{Field: field, Value: value}}}
+	}
+	remove := Patch{Kind: fleet.ObjectNode, Select: "n1", Delete: true}
+	for name, c := range map[string]struct {
+		planned, other Patch
+		same           bool
+	}{
+		"another node":               {set("n1", "rack", "a"), set("n2", "rack", "b"), true},
+		"another field":              {set("n1", "rack", "a"), set("n1", "comment", "b"), true},
+		"beside a deletion":          {remove, set("n2", "rack", "b"), true},
+		"the same field":             {set("n1", "rack", "a"), set("n1", "rack", "b"), false},
+		"a node that is to go":       {remove, set("n1", "rack", "b"), false},
+		"a secret that is not shown": {set("n1", "bmc.password", "a"), set("n1", "bmc.password", "b"), false},
+	} {
+		client := newRollbackRig(t).local(t)
+		var digests []string
+		for _, p := range []Patch{set("n1", "bmc.password", "first"), c.other} {
+			_, err := PatchConfig.Send(t.Context(), client, p, ChangeOptions{})
+			plan, failed := planPatch.Call(t.Context(), client, c.planned)
+			if err := errors.Join(err, failed); err != nil {
+				t.Fatal(err)
+			}
+			digests = append(digests, plan.Digest)
+		}
+		if got := digests[0] == digests[1]; got != c.same {
+			t.Errorf("%s: got the digests %q, want the same: %t", name, digests, c.same)
+		}
+	}
+}

@@ -58,13 +58,13 @@ func UndoneBy(change rules.Change, to fleet.Revision) (all []UndoneRollout) {
 	return all
 }
 
-// Warning describes what the rollback does to the rollout. The caller pauses one that is running.
-func (u UndoneRollout) Warning() string {
-	text := fmt.Sprintf("the rollback takes %s back from %s, the target of rollout %s",
-		fleet.NodeRange(u.Nodes), u.Describe(), u.Name)
+// Warning describes what an edit, such as a "rollback", does to the rollout. The caller pauses one that is running.
+func (u UndoneRollout) Warning(edit string) string {
+	text := fmt.Sprintf("the %s takes %s back from %s, the target of rollout %s",
+		edit, fleet.NodeRange(u.Nodes), u.Describe(), u.Name)
 	if u.Config != 0 {
-		text = fmt.Sprintf("the rollback undoes changes of %s that are in %s, the target of rollout %s",
-			fleet.NodeRange(u.Nodes), u.Describe(), u.Name)
+		text = fmt.Sprintf("the %s undoes changes of %s that are in %s, the target of rollout %s",
+			edit, fleet.NodeRange(u.Nodes), u.Describe(), u.Name)
 	}
 	switch u.State {
 	case fleet.RolloutRunning:

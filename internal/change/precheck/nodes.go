@@ -21,7 +21,11 @@ func (c Checker) checkRules(_ context.Context, change rules.Change) ([]string, e
 	if c.Restores {
 		return lostTPMWarnings(change), nil
 	}
-	return rules.Check(change)
+	warnings, err := rules.Check(change)
+	if c.Reverts {
+		warnings = append(warnings, lostTPMWarnings(change)...)
+	}
+	return warnings, err
 }
 
 func (c Checker) warnOfLocalBoots(_ context.Context, change rules.Change) ([]string, error) {
@@ -182,7 +186,7 @@ func checkOpenWipes(c rules.Change, renamed func() map[string]bool) error {
 	return nil
 }
 
-// lostTPMWarnings names the nodes with attestation that a rollback brings back without a TPM.
+// lostTPMWarnings names the nodes with attestation that a change brings back without a TPM.
 func lostTPMWarnings(c rules.Change) []string {
 	lost := slices.DeleteFunc(slices.Clone(c.Nodes), func(name string) bool {
 		_, existed := c.Before.Node(name)

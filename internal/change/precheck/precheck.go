@@ -52,6 +52,8 @@ type Checker struct {
 type Options struct {
 	// Restores is set if the change brings back what was stored. The stricter rules then do not apply.
 	Restores bool
+	// Reverts is set if the change undoes another one, and so may bring back deleted nodes.
+	Reverts bool
 	// ChoosesPrimary is set if the author sets or unsets primary_network explicitly.
 	ChoosesPrimary bool
 	// Contents are the new files of overlays, by digest. They are not stored yet, and a dry run never stores them.

@@ -39,6 +39,7 @@ func (l *Log) AddChanges(state fleet.State) {
 			}
 		}
 		nodes := Fold(nodesOf(r, then))
+		undo, why := difference.UndoOf(r)
 		fresh = append(fresh, Event{
 			ID:        id,
 			Time:      r.At,
@@ -46,9 +47,9 @@ func (l *Log) AddChanges(state fleet.State) {
 			User:      r.Author,
 			Nodes:     nodes,
 			NodeCount: len(nodes.Names()),
-			Text:      describe(r),
+			Text:      strings.TrimPrefix(undo.Describe()+"; "+describe(r), "; "),
 			Revision:  r.Revision,
-			Message:   r.Message,
+			Message:   why,
 		})
 	}
 	l.revision = max(l.revision, state.Revision())

@@ -193,6 +193,7 @@ func pastTense(command string) string {
 		{"set overlay version", "set the overlay version to"},
 		{"set cluster", "changed the cluster"},
 		{"set ", "changed "},
+		{"roll back ", "rolled back "},
 		{"hold ", "held "},
 		{"unhold ", "ended the hold of "},
 		{"forget ", "forgot the previous content of "},
