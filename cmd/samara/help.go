@@ -27,7 +27,7 @@ func commandHeadings(cmd *cobra.Command) []heading {
 			{"Define what nodes boot", "node profile image overlay secret"},
 			{"Operate nodes", "power reboot rollout maintenance burn-in operation console ssh"},
 			{"Monitor and troubleshoot", "status top dashboard explain problem events webhook support-bundle"},
-			{"Manage the configuration", "export plan apply history diff watch rollback backup restore"},
+			{"Manage the configuration", "export plan apply history diff watch revert rollback backup restore"},
 			{"Connect users and other tools", "user sso login logout context hosts inventory kubernetes"},
 			{"About this program", "help version completion"},
 		},
@@ -110,7 +110,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		}
 		headings = fieldHeadings()
 	}
-	return append(headings, heading{"General", "all dry-run yes message if request-timeout help"})
+	return append(headings, heading{"General", "all dry-run yes message if request-timeout help help-all"})
 }
 
 // fieldHeadings returns the headings for the flags of nodes and profiles. A field stands under the key in its tag
@@ -188,9 +188,33 @@ func flagSections(cmd *cobra.Command) []helpSection[*pflag.Flag] {
 	return sortUnder(flagHeadings(cmd), "Flags", shown, func(f *pflag.Flag) string { return f.Name })
 }
 
+// helpAllFlag makes the help of cmd show only its common flags, and adds the flag that shows all.
+func helpAllFlag(cmd *cobra.Command) {
+	cmd.Flags().BoolFunc("help-all", "help with all flags", func(on string) error { return cmd.Flags().Set("help", on) })
+}
+
+// commonFlags returns the end of a help that fits two screens. Each flag has only the first clause of its description.
+func commonFlags(cmd *cobra.Command) string {
+	const names = "profile rack image kernel-arg tag interface mac ip bmc-address dry-run message"
+	var flags pflag.FlagSet
+	for name := range strings.FieldsSeq(names) {
+		if f := cmd.Flags().Lookup(name); f != nil {
+			short := *f
+			short.Usage, _, _ = strings.Cut(strings.Replace(f.Usage, " (", ";", 1), ";")
+			flags.AddFlag(&short)
+		}
+	}
+	return "\nCommon flags:\n" + flags.FlagUsagesWrapped(80) +
+		"\nUse --help-all for all flags, such as those for overlays, disks and checks.\n"
+}
+
 // printUsage prints the part of the help that follows the description.
 func printUsage(cmd *cobra.Command) error {
 	text := "Usage:\n  " + cmd.UseLine() + "\n"
+	if all := cmd.Flags().Lookup("help-all"); all != nil && !all.Changed {
+		_, err := fmt.Fprint(cmd.OutOrStderr(), text+"\nExamples:\n"+cmd.Example+"\n"+commonFlags(cmd))
+		return err
+	}
 	if cmd.HasAvailableSubCommands() {
 		text += "  " + cmd.CommandPath() + " [command]\n"
 	}

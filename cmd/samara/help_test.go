@@ -97,3 +97,24 @@ func TestCommandsWorkBelowNodeToo(t *testing.T) {
 		}
 	}
 }
+
+func TestTheHelpOfSettingsFitsTwoScreensAndShowsAllOnRequest(t *testing.T) {
+	_, e := fakeCluster(t)
+	for _, c := range allCommands(t) {
+		if c.Flags().Lookup("kernel-arg") == nil {
+			continue
+		}
+		command := strings.TrimPrefix(c.CommandPath(), "samara ")
+		short, all := runLine(t, e, command+" --help").out, runLine(t, e, command+" --help-all").out
+		lines := slices.Collect(strings.Lines(short))
+		isWide := func(line string) bool { return len([]rune(line)) > len("\n")+80 }
+		if len(lines) > 48 || slices.ContainsFunc(lines, isWide) || !strings.Contains(short, "--help-all") {
+			t.Errorf("%s: want at most 48 lines of 80 columns that name --help-all, got %d:\n%s", command, len(lines), short)
+		}
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if !f.Hidden && !strings.Contains(all, "--"+f.Name+" ") {
+				t.Errorf("%s --help-all lacks --%s", command, f.Name)
+			}
+		})
+	}
+}

@@ -28,7 +28,7 @@ broadcast address and the gateway. Addresses of BMCs without a netmask also skip
 node unknown" then lists it.`,
 		Example: `  samara node add n1 --mac 52:54:00:12:34:56 --ip 10.1.0.11 --image debian
   samara node add 'n[001-100]' --ip 10.1.0.11 --profile default,gpu --rack r1
-  samara node add 'n[1-2]' --mac 52:54:00:00:00:01,52:54:00:00:00:02 --ip 10.1.0.11 --dry-run`,
+  samara node add 'n[1-2]' --mac 52:54:00:00:00:01,52:54:00:00:00:02 --dry-run`,
 	})
 }
 
@@ -46,14 +46,13 @@ they do not split at commas.
 
 The command prints what changed, and which running nodes need a refresh of their
 overlays or a reboot for it. It reboots nothing and does not ask for
-confirmation: preview a change with --dry-run, and undo it with "samara
-rollback".`,
+confirmation: preview a change with --dry-run, and undo it with "samara revert".`,
 		Example: `  samara node set 'n[001-100]' --image debian
   samara node set '@rack3,!n7' --profile default,gpu --dry-run
-  samara node set '&profile=gpu' --kernel-arg quiet --kernel-arg nouveau.modeset=0 -m 'use the new driver'
-  samara node set @all --add-kernel-arg console=ttyS0,115200 --remove-kernel-arg quiet
-  samara node set 'n[001-100]' --bmc-address 10.2.0.1 --bmc-user root --bmc-password secret
-  samara node set n1 --interface ib0 --type infiniband --device ib0 --ip 10.3.0.1
+  samara node set '&profile=gpu' --kernel-arg nouveau.modeset=0 -m 'new driver'
+  samara node set @all --add-kernel-arg nosmt --remove-kernel-arg quiet
+  samara node set 'n[001-100]' --bmc-address 10.2.0.1 --bmc-user root
+  samara node set n1 --interface ib0 --type infiniband --ip 10.3.0.1
   samara node set n1 --remove-interface ib0`,
 	})
 }

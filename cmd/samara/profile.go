@@ -20,7 +20,7 @@ inherits the settings of the profiles in its --profile list: later profiles
 override earlier ones, and the node's own settings override all profiles.
 Profiles can inherit from other profiles in the same way.`,
 		Example: `  samara profile add default --image debian --kernel-arg quiet
-  samara profile add gpu --profile default --tag role=compute --comment 'nodes with GPUs'`,
+  samara profile add gpu --profile default --tag role=compute`,
 	})
 }
 

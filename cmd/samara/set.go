@@ -37,6 +37,7 @@ func (a *app) creationCommand(kind string, cmd *cobra.Command, patch func(args [
 		return a.patch(cmd, p, fields, o)
 	}
 	flags.add(a, cmd, kind)
+	helpAllFlag(cmd)
 	changeFlags(cmd, &o)
 	return cmd
 }
@@ -70,6 +71,7 @@ func (a *app) newSet(kind string, cmd *cobra.Command) *cobra.Command {
 		return a.patch(cmd, p, fields, o)
 	}
 	flags.add(a, cmd, kind)
+	helpAllFlag(cmd)
 	remove.add(cmd)
 	a.completeRemovals(cmd)
 	changeFlags(cmd, &o)
@@ -94,6 +96,7 @@ func (a *app) newUnset(kind string, cmd *cobra.Command) *cobra.Command {
 		return a.patch(cmd, api.Patch{Kind: kind, Select: selected(args), Remove: fieldValues(fields)}, nil, o)
 	}
 	flags.add(cmd, kind)
+	helpAllFlag(cmd)
 	a.completeUnset(cmd, flags.fields)
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
