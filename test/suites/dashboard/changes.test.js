@@ -1,4 +1,4 @@
-// Silences, rollbacks, and the sentences of events. The cluster is that of frame.test.js.
+// Silences, reverts, rollbacks, and the sentences of events. The cluster is that of frame.test.js.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { button, card, inspect, logIn, samara, visit } from "./scene.js";
@@ -43,6 +43,40 @@ test("an operator silences a problem where it is shown, finds the silence, and e
   assert.deepEqual(await silences(), ["node-failing undefined known"]);
 });
 
+test("a mistyped change is reverted by buttons alone", async (t) => {
+  const nodes = async () => (await json("node", "list", "c[0003-0004]")).map((n) => `${n.rack} ${n.comment}`);
+  await samara("node", "set", "c[0003-0004]", "--rack", "r00");
+  const [{ revision }] = await json("history");
+  await samara("node", "set", "c0003", "--comment", "kept");
+  await samara("node", "set", "c0004", "--rack", "r9");
+  const page = await logIn(t, ["--role", "operator"], { expected: /status of 409/ }), dialog = page.getByRole("dialog");
+  const revert = async (number) => {
+    await page.getByRole("link", { name: `revision ${number}`, exact: true }).click();
+    await button(card(page, `Revision ${number}`), "Revert this change").click();
+  };
+  await page.getByRole("link", { name: "History", exact: true }).click();
+  await revert(revision);
+  const conflict = await dialog.getByText("rack of node c0004 has changed in revision").textContent();
+  await inspect(page, "revert-conflict");
+  await button(dialog, "Cancel").click();
+  await revert(/samara revert (\d+)/.exec(conflict)[1]);
+  await button(dialog, "Revert 1 object").click();
+  await dialog.getByText("Reverted as revision").waitFor();
+  await button(dialog, "Close").click();
+
+  await revert(revision);
+  await dialog.getByRole("row", { name: "rack r00 r0" }).waitFor();
+  await inspect(page, "revert-dialog");
+  assert.deepEqual(await nodes(), ["r00 kept", "r00 undefined"]);
+  await samara("node", "set", "c0004", "--comment", "meanwhile"); // which leaves the plan as it is
+  await button(dialog, "Revert 2 objects").click();
+  await dialog.getByText("Reverted as revision").waitFor();
+  await button(dialog, "Close").click();
+  assert.deepEqual(await nodes(), ["r0 kept", "r0 meanwhile"]);
+  await card(page, "History").getByText(`reverted revision ${revision}, and changed nodes`).waitFor();
+  await inspect(page, "revert-history");
+});
+
 test("a rollback has the plan of the command line, and applies only that plan", async (t) => {
   await samara("profile", "set", "compute", "--kernel-arg", "nosmt");
   const [{ revision }] = await json("history");
@@ -75,6 +109,7 @@ test("a rollback has the plan of the command line, and applies only that plan", 
 
   await samara("cluster", "set", "--dashboard-lock", "on");
   await page.getByRole("button", { name: /^Roll back/ }).first().waitFor({ state: "detached" });
+  assert.equal(await button(page, "Revert this change").count(), 0);
 });
 
 test("the page and the command line have the same sentence for each event", async (t) => {

@@ -1,4 +1,4 @@
-// The view of the history: changes with their differences, all other events, and rollbacks.
+// The view of the history: changes with their differences, all other events, reverts and rollbacks.
 
 import { actionButton, confirm } from "./action.js";
 import { call, withQuery } from "./api.js";
@@ -51,10 +51,13 @@ function revision(to) {
     Time: timeOf(entry.at),
     By: entry.who,
     What: operation && [operation.action, operation.kind, operation.name].join(" "),
+    Reverts: revisionLink(entry.reverts),
+    "Rolls back to": revisionLink(entry.rolls_back_to),
     Message: entry.why,
   });
   const command = h("code", {}, `samara diff ${to - 1} ${to}`);
   const buttons = entry && h("div.buttons", {},
+    entry.changed?.length ? revertButton(to) : null,
     comparison.value?.changed?.length ? rollbackButton(`Roll back to before ${to}`, to - 1) : null,
     rollbackButton(`Roll back to ${to}`, to));
   return card(`Revision ${to}`, [command, buttons], summary, loaded(comparison, ({ changed, effects }) => [
@@ -65,41 +68,55 @@ function revision(to) {
   ]));
 }
 
+/** @param {number} [revision] */
+function revisionLink(revision) {
+  return revision ? h("a", { href: href("history", `${revision}`) }, `revision ${revision}`) : undefined;
+}
+
+/** @param {number} revision */
+function revertButton(revision) {
+  const open = () => confirm(`Revert revision ${revision}`, (options) => planUndo("revert", { revision }, options),
+    input("Message for the history (optional)", "why"));
+  return actionButton("Revert this change", open, { needs: "edit" });
+}
+
 /**
  * @param {string} label
  * @param {number} revision
  */
 function rollbackButton(label, revision) {
-  const open = () => confirm(`Roll back to revision ${revision}`, (options) => planRollback(revision, options),
+  const open = () => confirm(`Roll back to revision ${revision}`,
+    (options) => planUndo("rollback", { revision, secrets: options.has("secrets") }, options),
     input("Message for the history (optional)", "why"), checkbox("Restore secret files too", "secrets"));
   return actionButton(label, open, { dangerous: true, needs: "edit" });
 }
 
 /**
- * @param {number} revision
+ * @param {"revert" | "rollback"} kind
+ * @param {Api.RevertRequest | Api.RollbackRequest} body
  * @param {FormData} options
  * @returns {Promise<import("./action.js").Preview>}
  */
-async function planRollback(revision, options) {
-  /** @type {Api.RollbackRequest} */
-  const request = { revision, secrets: options.has("secrets") }, why = `${options.get("why")}`;
+async function planUndo(kind, body, options) {
+  const [verb, past] = kind === "revert" ? ["Revert", "Reverted"] : ["Roll back", "Rolled back"];
+  const path = `/v1/config/${kind}`, why = `${options.get("why")}`;
   /** @type {Api.ChangePreview} */
-  const plan = await call("POST", withQuery("/v1/config/rollback/plan", { why }), request);
+  const plan = await call("POST", withQuery(`${path}/plan`, { why }), body);
   const act = async () => {
-    const done = await applyPlan(plan, { method: "POST", path: "/v1/config/rollback", body: request, why });
+    const done = await applyPlan(plan, { method: "POST", path, body, why });
     if (!done) {
-      return h("p.notice.bad", {},
-        "Nothing was rolled back, because the configuration has changed since this plan. Start again for a new one.");
+      return h("p.notice.bad", {}, `Nothing was ${past.toLowerCase()}, because the configuration has changed since ` +
+        "this plan. Start again for a new one.");
     }
     location.hash = href("history", `${done.revision}`);
-    return [h("p.notice.good", {}, `Rolled back as revision ${done.revision}.`), warnings(done.warnings)];
+    return [h("p.notice.good", {}, `${past} as revision ${done.revision}.`), warnings(done.warnings)];
   };
   return {
     content: planContent(plan),
     question: plan.question,
-    label: `Roll back ${count(plan.objects, "object")}`,
+    label: `${verb} ${count(plan.objects, "object")}`,
     command: plan.commands?.join("\n"),
-    dangerous: true,
+    dangerous: kind === "rollback" || plan.changed?.some(({ action }) => action === "delete"),
     act,
   };
 }

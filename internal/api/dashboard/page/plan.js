@@ -8,6 +8,9 @@ import { badge, note, preformatted, table, warnings } from "./widgets.js";
 /** How many differences of one change are shown. */
 export const maxDifferences = 50;
 
+/** How often a change is sent while other changes, which leave its plan as it is, come in between. */
+const maxAttempts = 5;
+
 /**
  * Returns what a dialog shows of a plan. Its warnings come first, since the differences may be longer than the window.
  * @param {Api.ChangePreview} plan
@@ -22,19 +25,22 @@ export function planContent(plan, more = []) {
 }
 
 /**
- * Makes a change, unless the configuration is no longer the one that its plan rests on. Then it returns nothing.
+ * Makes a change, unless the configuration has changed so that its plan would be another one. Then it returns nothing.
  * @param {Api.ChangePreview} plan
- * @param {{method: string, path: string, body: object, why: string}} request
+ * @param {{method: string, path: string, body: object, why: string}} request its preview is at PATH/plan
  * @returns {Promise<Api.Change | undefined>}
  */
-export async function applyPlan({ conditions }, { method, path, body, why }) {
-  const query = new URLSearchParams([["why", why], ...(conditions ?? []).map((one) => ["if", one])]);
-  try {
-    return await call(method, `${path}?${query}`, body);
-  } catch (error) {
-    if (error instanceof Refusal && error.code === "conflict") return undefined;
-    throw error;
+export async function applyPlan(plan, { method, path, body, why }) {
+  for (let latest = plan, attempt = 0; latest.digest === plan.digest && attempt < maxAttempts; attempt++) {
+    const query = new URLSearchParams([["why", why], ...(latest.conditions ?? []).map((one) => ["if", one])]);
+    try {
+      return await call(method, `${path}?${query}`, body);
+    } catch (error) {
+      if (!(error instanceof Refusal && error.code === "conflict")) throw error;
+    }
+    latest = await call("POST", `${path}/plan`, body);
   }
+  return undefined;
 }
 
 /**
