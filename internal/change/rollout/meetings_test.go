@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/change/revert"
 	"github.com/samara-hpc/samara/internal/change/rules"
 )
 
@@ -29,59 +30,59 @@ import (
 //	P  the operation is paused
 //	A  it is aborted
 const meetings = `
-kind              stage     Aabcdef ghijklmno pqrstuvwxyz
-rollout           implicit  .xxx... xxR.x.RPP RRR..xxRPR.
-rollout           waiting   .xxx... xxR.xRRPP RRR..xxRPR.
-rollout           drain     .xxx... xxR.xRRPP RRR..xxRPR.
-rollout           reboot    .xxx... xxR.xRRPP RRR..xxRPR.
-rollout           return    ....... xxR..RRPP RRR....RPR.
-bios              waiting   .xxx... xxR..R..P RRR..xxRPR.
-bios              drain     .xxx... xxR..R..P RRR..xxRPR.
-bios              bios      .xxx... xxR..R..P RRR..xxRPR.
-bios              reboot    .xxx... xxR..R..P RRR..xxRPR.
-bios              verify    .xxx... xxR..R..P RRR..xxRPR.
-bios              return    ....... xxR..R..P RRR....RPR.
-firmware          waiting   .xxx... xxR..R..P RRR..xxRPR.
-firmware          drain     .xxx... xxR..R..P RRR..xxRPR.
-firmware          flash     RRRRRRR RRR..R..P RRR..xxRRR.
-firmware          verify    .xxx... xxR..R..P RRR..xxRPR.
-firmware          return    ....... xxR..R..P RRR....RPR.
-reboot            waiting   .xxx... xxx..R..P .....xxRPR.
-reboot            drain     .xxx... xxx..R..P .....xxRPR.
-reboot            reboot    .xxx... xxx..R..P .....xxRPR.
-reboot            reset     .xxx... xxx..R..P .....xxRPR.
-reboot            cycle     .xxx... xxx..R..P .....xxRPR.
-reboot            return    ....... xxx..R..P .......RPR.
-power-on          waiting   .xxx... xxx.....P .....xxRAR.
-power-on          start     .xxx... xxx.....P .....xxRAR.
-power-on          return    ....... xxx..R..P .......RAR.
-power-off         waiting   ....... xxx..R..P .......RPR.
-power-off         drain     ....... xxx..R..P .......RPR.
-power-off         shutdown  ....... xxx..R..P .......RPR.
-power-off         off       ....... xxx..R..P .......RPR.
-maintenance-start waiting   ....... xxx..R..P ......xxPRR
-maintenance-start drain     ....... xxx..R..P ......xxPRR
-maintenance-start shutdown  ....... xxx..R..P ........PRR
-maintenance-end   waiting   .xxx... xxx..R..P .....xxxPRR
-maintenance-end   drain     .xxx... xxx..R..P .....xxxPRR
-maintenance-end   reboot    .xxx... xxx..R..P .....xxxPRR
-maintenance-end   return    ....... xxx..R..P .......RPR.
-cluster-stop      waiting   ....... xRR..R..P .......RRR.
-cluster-stop      drain     ....... xRR..R..P .......RRR.
-cluster-stop      shutdown  ....... xRR..R..P .......RRR.
-cluster-start     waiting   .xxx... xxx.....P .....xxRRR.
-cluster-start     start     .xxx... xxx.....P .....xxRRR.
-cluster-start     return    ....... xxx..R..P .......RRR.
-repair            waiting   .xxx... xxx..R..P .....xxRAR.
-repair            drain     .xxx... xxx..R..P .....xxRAR.
-repair            reboot    .xxx... xxx..R..P .....xxRAR.
-repair            reset     .xxx... xxx..R..P .....xxRAR.
-repair            cycle     .xxx... xxx..R..P .....xxRAR.
-repair            return    ....... xxx..R..P .......RAR.
-burn-in           waiting   .xxx... xxx..R..P .....xxRPR.
-burn-in           drain     .xxx... xxx..R..P .....xxRPR.
-burn-in           reboot    .xxx... xxx..R..P .....xxRPR.
-burn-in           return    ....... xxx..R..P .......RPR.
+kind              stage     Aabcdef ghijklmno pqrstuvwxyz BC
+rollout           implicit  .xxx... xxR.x.RPP RRR..xxRPR. .R
+rollout           waiting   .xxx... xxR.xRRPP RRR..xxRPR. .R
+rollout           drain     .xxx... xxR.xRRPP RRR..xxRPR. .R
+rollout           reboot    .xxx... xxR.xRRPP RRR..xxRPR. .R
+rollout           return    ....... xxR..RRPP RRR....RPR. .R
+bios              waiting   .xxx... xxR..R..P RRR..xxRPR. ..
+bios              drain     .xxx... xxR..R..P RRR..xxRPR. ..
+bios              bios      .xxx... xxR..R..P RRR..xxRPR. ..
+bios              reboot    .xxx... xxR..R..P RRR..xxRPR. ..
+bios              verify    .xxx... xxR..R..P RRR..xxRPR. ..
+bios              return    ....... xxR..R..P RRR....RPR. ..
+firmware          waiting   .xxx... xxR..R..P RRR..xxRPR. ..
+firmware          drain     .xxx... xxR..R..P RRR..xxRPR. ..
+firmware          flash     RRRRRRR RRR..R..P RRR..xxRRR. ..
+firmware          verify    .xxx... xxR..R..P RRR..xxRPR. ..
+firmware          return    ....... xxR..R..P RRR....RPR. ..
+reboot            waiting   .xxx... xxx..R..P .....xxRPR. ..
+reboot            drain     .xxx... xxx..R..P .....xxRPR. ..
+reboot            reboot    .xxx... xxx..R..P .....xxRPR. ..
+reboot            reset     .xxx... xxx..R..P .....xxRPR. ..
+reboot            cycle     .xxx... xxx..R..P .....xxRPR. ..
+reboot            return    ....... xxx..R..P .......RPR. ..
+power-on          waiting   .xxx... xxx.....P .....xxRAR. ..
+power-on          start     .xxx... xxx.....P .....xxRAR. ..
+power-on          return    ....... xxx..R..P .......RAR. ..
+power-off         waiting   ....... xxx..R..P .......RPR. ..
+power-off         drain     ....... xxx..R..P .......RPR. ..
+power-off         shutdown  ....... xxx..R..P .......RPR. ..
+power-off         off       ....... xxx..R..P .......RPR. ..
+maintenance-start waiting   ....... xxx..R..P ......xxPRR ..
+maintenance-start drain     ....... xxx..R..P ......xxPRR ..
+maintenance-start shutdown  ....... xxx..R..P ........PRR ..
+maintenance-end   waiting   .xxx... xxx..R..P .....xxxPRR ..
+maintenance-end   drain     .xxx... xxx..R..P .....xxxPRR ..
+maintenance-end   reboot    .xxx... xxx..R..P .....xxxPRR ..
+maintenance-end   return    ....... xxx..R..P .......RPR. ..
+cluster-stop      waiting   ....... xRR..R..P .......RRR. ..
+cluster-stop      drain     ....... xRR..R..P .......RRR. ..
+cluster-stop      shutdown  ....... xRR..R..P .......RRR. ..
+cluster-start     waiting   .xxx... xxx.....P .....xxRRR. ..
+cluster-start     start     .xxx... xxx.....P .....xxRRR. ..
+cluster-start     return    ....... xxx..R..P .......RRR. ..
+repair            waiting   .xxx... xxx..R..P .....xxRAR. ..
+repair            drain     .xxx... xxx..R..P .....xxRAR. ..
+repair            reboot    .xxx... xxx..R..P .....xxRAR. ..
+repair            reset     .xxx... xxx..R..P .....xxRAR. ..
+repair            cycle     .xxx... xxx..R..P .....xxRAR. ..
+repair            return    ....... xxx..R..P .......RAR. ..
+burn-in           waiting   .xxx... xxx..R..P .....xxRPR. ..
+burn-in           drain     .xxx... xxx..R..P .....xxRPR. ..
+burn-in           reboot    .xxx... xxx..R..P .....xxRPR. ..
+burn-in           return    ....... xxx..R..P .......RPR. ..
 `
 
 // A deed is something that a person can do. It returns the refusal of the command.
@@ -119,6 +120,8 @@ func deeds() map[rune]deed {
 		'l': {"node set --scheduler", edit(func(n *fleet.Node) { n.Scheduler = fleet.SchedulerKubernetes })},
 		'm': {"apply", (*site).applyDocuments},
 		'n': {"rollback", (*site).rollBack},
+		'B': {"revert of a typo", (*site).revertTypo},
+		'C': {"revert of the last change", (*site).revertLast},
 		'o': {"restore", (*site).restore},
 		'p': start("rollout"),
 		'q': start("bios"),
@@ -206,11 +209,38 @@ func (s *site) rollBack() error {
 	if err != nil || len(edit.Puts) == 0 {
 		return err
 	}
+	return s.undo(edit, to)
+}
+
+// undo pauses the rollouts since a revision that an edit undoes, and makes the edit.
+func (s *site) undo(edit fleet.Edit, to fleet.Revision) error {
 	change, _ := rules.NewChange(s.State, fleet.Entry{Command: edit})
 	for _, undone := range ownership.UndoneBy(change, to) {
 		s.apply(fleet.SetRollout{Name: undone.Name, State: fleet.RolloutPaused})
 	}
 	return s.edit(edit, false)
+}
+
+// revertTypo reverts the change that gave c1 its comment before the operation.
+func (s *site) revertTypo() error {
+	for r := range s.before.History() {
+		if len(r.Changed) == 1 && r.Changed[0].Name == "c1" && r.Changed[0].Action() == "set" {
+			return s.revert(r.Revision)
+		}
+	}
+	s.t.Fatal("the history has no typo")
+	return nil
+}
+
+// revertLast reverts the last change of the configuration, which may be a step of the operation.
+func (s *site) revertLast() error { return s.revert(s.State.LastEdit()) }
+
+func (s *site) revert(rev fleet.Revision) error {
+	edit, _, err := revert.Plan(s.State, rev)
+	if err != nil {
+		return err
+	}
+	return s.undo(edit, rev-1)
 }
 
 func (s *site) restore() (err error) {

@@ -47,6 +47,8 @@ func siteFor(t *testing.T, kind string, stage fleet.Stage) *site {
 		fleet.Put(fleet.ClusterSettings{Services: fleet.Services{BIOSWrite: new(true)}}))
 	img, _ := s.State.Image("debian")
 	s.apply(fleet.AddImageVersion{Image: "debian", Version: img.Versions[0], Stage: true, Holders: []string{"head1"}})
+	nodes[0].Comment = "tpyo"
+	s.apply(fleet.Put(nodes[0]))
 	s.boot("c1")
 	s.boot("c2")
 	s.Now = s.Now.Add(time.Hour)

@@ -53,6 +53,7 @@ const (
 	returnedTooEarly    check = "a node is returned before what it needs is ready"
 	diskErased          check = "a disk is erased without an order, or by a repair"
 	reportChanges       check = "the report of an operation that has ended is not frozen"
+	revertWrong         check = "a revert keeps a typo, or changes something else"
 	panicked            check = "panic"
 )
 

@@ -37,9 +37,9 @@
 // stop and start of the cluster. Some maintenances and stops begin at a set time, or have a deadline.
 //
 // In any seed the careless person may give an order, at any moment or right after a node has entered a stage: a plain
-// power command, another operation, a skip, a hold, another image or scheduler, a wipe, a rename, a deletion, an apply
-// or a rollback. Faults also aim at nodes in their stages. A restore replaces the log with an earlier state, and loses
-// all observations.
+// power command, another operation, a skip, a hold, another image or scheduler, a wipe, a rename, a deletion, an apply,
+// a revert or a rollback. Faults also aim at nodes in their stages. A restore replaces the log with an earlier state,
+// and loses all observations.
 //
 // Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, or
 // report correctly that it waits for a person or for an operation that does. All controllers must come to agree with
@@ -86,6 +86,7 @@
 //     exactly the nodes that will not boot its target.
 //   - Wipes: no disk is erased more than 8 s after its order was canceled or restored, no wipe counts as done that was
 //     not, and no repair restarts a node whose wipe is pending.
+//   - The revert of a mistyped tag removes that tag and changes nothing else. Only a deletion may be in its way.
 //   - After a restore, no operation switches a machine until a person resumes it.
 //   - No node returns to Slurm while the leader must know that no storage is ready.
 //   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new

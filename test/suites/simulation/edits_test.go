@@ -2,12 +2,14 @@ package simulation
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/change/revert"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -104,18 +106,87 @@ func (w *world) applyDocuments(some []*machine) {
 	})
 }
 
-// rollBack returns to the first configuration, and pauses the rollouts that this undoes, as package api does.
+// rollBack returns to the first configuration.
 func (w *world) rollBack([]*machine) {
 	to := w.configured.LastEdit()
+	w.undo(to, func(state fleet.State) (fleet.Edit, error) { return state.Rollback(to) })
+}
+
+// undo makes an edit, and first pauses the rollouts since a revision that it undoes, as package api does.
+func (w *world) undo(since fleet.Revision, compute func(fleet.State) (fleet.Edit, error)) {
 	w.edit(func(p *process) (fleet.Command, error) {
-		edit, err := p.state.Rollback(to)
+		edit, err := compute(p.state)
 		change, _ := rules.NewChange(p.state, fleet.Entry{Command: edit}) // if it is refused, it undoes nothing
-		for _, undone := range ownership.UndoneBy(change, to) {
+		for _, undone := range ownership.UndoneBy(change, since) {
 			if err == nil && undone.State == fleet.RolloutRunning {
 				pause := fleet.Entry{Command: fleet.SetRollout{Name: undone.Name, State: fleet.RolloutPaused}}
 				pause.At, pause.Author = p.clock.now().UTC(), operatorName
 				_, err = replica{process: p}.Propose(context.Background(), pause)
 			}
+		}
+		return edit, err
+	})
+}
+
+// mistype gives some nodes a tag, and reverts that after a while.
+func (w *world) mistype(some []*machine) {
+	tag := fmt.Sprint("typo", w.rand.Uint32())
+	w.setNodes(some, func(n *fleet.Node) { must(n.Set("tags."+tag, "yes")) })
+	for r := range w.log.committed.State().History() {
+		if len(r.Changed) == 0 || r.Changed[0].After.Settings().Tags[tag] == "" ||
+			r.Changed[0].Action() != "set" || r.Changed[0].Before.Settings().Tags[tag] != "" {
+			continue
+		}
+		w.sleep(w.between(0, 2*time.Minute))
+		w.undo(r.Revision-1, func(state fleet.State) (fleet.Edit, error) {
+			edit, _, err := revert.Plan(state, r.Revision)
+			w.checkRevert(state, r, tag, edit, err)
+			return edit, err
+		})
+		return
+	}
+}
+
+// checkRevert compares the revert of a record that has set a tag with the removal of that tag.
+func (w *world) checkRevert(state fleet.State, typo fleet.Record, tag string, edit fleet.Edit, refusal error) {
+	isKnown := false // a restore may have lost it
+	for r := range state.History() {
+		isKnown = isKnown || r.Revision == typo.Revision && r.At.Equal(typo.At)
+	}
+	wasDeleted := func(c fleet.Change) bool {
+		return slices.ContainsFunc(w.machines, func(m *machine) bool {
+			return m.wasDeleted() && m.mac == c.After.Node.Interfaces[0].MAC
+		})
+	}
+	if !isKnown || refusal != nil && slices.ContainsFunc(typo.Changed, wasDeleted) {
+		return
+	}
+	nodes := slices.Collect(state.Nodes())
+	for i := range nodes {
+		must(nodes[i].Set("tags."+tag, ""))
+	}
+	want, _ := state.Apply(fleet.Entry{Command: fleet.Put(nodes...)}, state.Revision()+1)
+	got := state
+	if len(edit.Refs()) > 0 {
+		got, _ = state.Apply(fleet.Entry{Command: edit}, state.Revision()+1)
+	}
+	if refusal != nil || got.ConfigHash() != want.ConfigHash() {
+		w.fail(revertWrong, "the revert of revision %d changes %v: %v", typo.Revision, edit.Refs(), refusal)
+	}
+}
+
+// mistypeImage gives some nodes another image, and after a while reverts what was then the last change.
+func (w *world) mistypeImage(some []*machine) {
+	w.changeImage(some)
+	last := w.log.committed.State().LastEdit()
+	w.sleep(w.between(0, time.Minute))
+	w.undo(last-1, func(state fleet.State) (fleet.Edit, error) {
+		edit, _, err := revert.Plan(state, last)
+		if len(edit.Deletes) > 0 || slices.ContainsFunc(edit.Puts, func(o fleet.Object) bool {
+			_, exists := state.Object(o.Ref())
+			return !exists
+		}) {
+			return fleet.Edit{}, fleet.ErrInvalid // the model adds and deletes nodes only in deleteAndAdd
 		}
 		return edit, err
 	})

@@ -45,6 +45,8 @@ func whims() []whim {
 		{"order: another scheduler", (*world).changeScheduler},
 		{"order: apply", (*world).applyDocuments},
 		{"order: rollback", (*world).rollBack},
+		{"order: revert", (*world).mistype},
+		{"order: revert of an image", (*world).mistypeImage},
 	}
 }
 
