@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // frozenReport returns the report that a process shows of an operation, without the parts that may change.
@@ -28,7 +29,7 @@ func (w *world) noteResult(c fleet.RecordResult) {
 	}
 	for _, wave := range result.Waves {
 		for _, group := range wave.Nodes {
-			for _, node := range nodesOrNone(group.Nodes) {
+			for _, node := range nodesOrNone(events.Nodes(group.Nodes)) {
 				wasReady := func(b *boot) bool { return b.ready > 0 && b.image == r.Image }
 				if group.Outcome == "done" && !r.Image.IsZero() && !slices.ContainsFunc(w.machine(node).boots, wasReady) {
 					w.fail(claimUntrue, "the result of %s has %s as done", r.Name, node)
