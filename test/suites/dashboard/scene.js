@@ -79,7 +79,7 @@ export const operation = (page, purpose) => card(page, new RegExp(`^Operation ${
 
 /** Opens a menu, and clicks one of its actions. */
 export async function choose(page, menu, action) {
-  await page.locator("summary", { hasText: menu }).click();
+  await page.locator(".menu summary", { hasText: menu }).click();
   await button(page.locator(".menu"), action).click();
 }
 

@@ -69,7 +69,7 @@ test("a maintenance and a burn-in show in the grid and on the pages of their nod
     await card(page, "Selected nodes").getByRole("row", { name: `${node} r0 ${label}` }).waitFor();
   }
   await visit(page, "#/?select=@all");
-  await page.locator("summary", { hasText: "Power" }).click();
+  await page.locator(".menu summary", { hasText: "Power" }).click();
   await inspect(page, "menu");
 });
 

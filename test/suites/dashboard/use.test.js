@@ -89,7 +89,7 @@ test("the keyboard selects nodes and opens one", async (t) => {
   await page.keyboard.press("Enter");
   await page.getByText("of 39 selected nodes").waitFor();
   await page.getByRole("textbox").fill("c0005"); // without Enter
-  await page.locator("summary", { hasText: "Power" }).press("Enter");
+  await page.locator(".menu summary", { hasText: "Power" }).press("Enter");
   await page.getByRole("button", { name: "Reboot", disabled: true }).waitFor();
   await page.keyboard.press("Escape");
   await button(page, "Reboot").waitFor({ state: "hidden" });
