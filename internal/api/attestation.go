@@ -26,7 +26,7 @@ var (
 		doc: "A challenge that only the TPM with these keys can answer.",
 	}
 	ListAttestations = Endpoint[None, []nodestate.Trust]{
-		route: "GET /v1/attestations", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
+		route: "GET /v1/attestations", allow: viewers, scoped: true, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.",
 	}
 	AcceptAttestations = Endpoint[AcceptRequest, Acceptance]{

@@ -1,8 +1,11 @@
 package api
 
 import (
+	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/netip"
@@ -14,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
@@ -96,6 +100,7 @@ func TestPlannerHasOnlyTheRoutesOfAPlan(t *testing.T) {
 // TestLimitedTechnicianGetsNothingOfAnotherNode sends each example request as it is, for all nodes, and for another.
 func TestLimitedTechnicianGetsNothingOfAnotherNode(t *testing.T) {
 	rig, tim := limitedRig(t)
+	rig.maintain(t, "n1") // so that he may read its inventory
 	root, how, hidden := rig.local(t), rights(t), 0
 	for _, key := range slices.Sorted(maps.Keys(how)) {
 		method, _, _ := strings.Cut(key, " ")
@@ -133,6 +138,8 @@ func TestSelectionOfALimitedTechnician(t *testing.T) {
 		"&rack!=r2":         "n1 n3",
 		"n1,stor1,!stor1":   "n1",
 		"@r1,@r2":           "n1 n3",
+		"@all,!n3,!@r2":     "n1",
+		"@all,&rack=r1,!n1": "n3",
 		"@r2":               "forbidden",
 		"n1,stor1":          "forbidden",
 		"@r1,stor1":         "forbidden",
@@ -149,6 +156,40 @@ func TestSelectionOfALimitedTechnician(t *testing.T) {
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: got %q (%v), want %s", text, got, err, want)
+		}
+	}
+}
+
+// TestSelectionConfirmsNoGuessAboutOtherNodes puts a right and a wrong guess into each form of a selection.
+func TestSelectionConfirmsNoGuessAboutOtherNodes(t *testing.T) {
+	rig, tim := limitedRig(t)
+	other, _ := rig.State().Node(otherNode)
+	other.Profiles, other.Group, other.Tags = []string{"vault"}, "chem", map[string]string{"license": "abc"}
+	propose(t, rig.memory, fleet.Put(fleet.Profile{Name: "vault"}), fleet.Put(other))
+	guesses := map[string]string{
+		"@all,&tags.license!=X": "abc", "@all,&tags.license=X": "abc", "&interfaces.default.ip!=10.1.0.X": "77",
+		"&rack!=X": "r2", "&group!=X": "chem", "&profile=X": "vault", "&profile!=X": "vault", "&next!=X": "spare",
+		"@X": "r2", "@r1,@X": "chem", "@all,!@X": "r2", "@all,!X": otherNode, "@r1,X": otherNode, "n1,X": otherNode,
+	}
+	for form, right := range guesses {
+		for _, path := range []string{"/v1/nodes", "/v1/table", "/v1/events", "/v1/hardware", pathOf(getOverview)} {
+			answer := func(guess string) string {
+				query := selectParam.Is(strings.Replace(form, "X", guess, 1)).Encode()
+				resp := plain(t, tim, http.MethodGet, path+"?"+query, "")
+				defer func() { _ = resp.Body.Close() }()
+				var got struct {
+					Selection OverviewSelection
+					Warnings  []string
+				}
+				line, _ := bufio.NewReader(resp.Body).ReadString('\n')
+				if _ = json.Unmarshal([]byte(line), &got); resp.StatusCode == http.StatusOK { // a list has no fields
+					line = fmt.Sprint(got)
+				}
+				return strings.ReplaceAll(fmt.Sprint(resp.Status, resp.Header[client.WarningHeader], line), guess, "X")
+			}
+			if got, want := answer(right), answer("234"); got != want {
+				t.Errorf("%s, %s: a right guess gets\n%s\nand a wrong one\n%s", path, form, got, want)
+			}
 		}
 	}
 }

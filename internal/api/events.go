@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/offenders"
 )
@@ -27,7 +26,7 @@ var (
 		query: []Parameter{AfterParam},
 		doc:   "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones."}
 	ListOffenders = Endpoint[None, offenders.Ranking]{
-		route: "GET /v1/offenders", allow: viewers, query: []Parameter{selectParam},
+		route: "GET /v1/offenders", allow: viewers, scoped: true, query: []Parameter{selectParam},
 		doc: "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
 	}
 	AnnounceSSH = Endpoint[SSHRequest, None]{route: "POST /v1/ssh", allow: viewers, limit: maxNodeList,
@@ -152,9 +151,9 @@ func (r *Request) eventNodes(state fleet.State) (map[string]bool, error) {
 	if !r.Has(selectParam) {
 		return r.Limit.Set(state), nil
 	}
-	names, err := patch.MatchNodes(state, r.observer(state), r.Param(selectParam))
+	names, _, err := r.Limit.Select(state, r.observer(state), r.Param(selectParam))
 	nodes := make(map[string]bool, len(names))
-	for _, name := range r.Limit.Keep(state, names) {
+	for _, name := range names {
 		nodes[name] = true
 	}
 	return nodes, err
@@ -287,7 +286,7 @@ func (h EventHandler) announceSSH(ctx context.Context, r *Request, q SSHRequest)
 
 // listOffenders ranks all machines before it selects some, since only all of them show which failed together.
 func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offenders.Ranking, error) {
-	var selected map[string]bool
+	selected := r.Limit.Set(r.State)
 	if r.Has(selectParam) {
 		nodes, err := r.selectedNodes()
 		if err != nil {

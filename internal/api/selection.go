@@ -9,7 +9,6 @@ import (
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/change/patch"
-	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -40,16 +39,15 @@ func (r *Request) selectNodes(text string) ([]string, error) {
 // chooseNodes returns the nodes of a selection in the state of a request, and adds warnings about it to the answer. A
 // limited user may name only their own nodes. Of a rack, a group or a condition, they get their own.
 func (r *Request) chooseNodes(text string, choose chooser) ([]string, error) {
-	r.checkSelection(text)
+	if r.Limit.IsAll() {
+		r.checkSelection(text)
+		return choose(r.State, r.observer(r.State), text)
+	}
 	if err := r.permitNamed(text); err != nil {
 		return nil, err
 	}
-	names, err := choose(r.State, r.observer(r.State), text)
-	own := r.Limit.Keep(r.State, names)
-	if others := len(names) - len(own); others > 0 && len(own) > 0 {
-		r.warnings = append(r.warnings, fmt.Sprintf("%+.200q also has %s outside your limit; they are left out",
-			text, phrase.Count(others, "node")))
-	}
+	own, warnings, err := r.Limit.Select(r.State, r.observer(r.State), text)
+	r.warnings = append(r.warnings, warnings...)
 	return own, err
 }
 

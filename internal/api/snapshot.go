@@ -33,6 +33,7 @@ type snapshot struct {
 
 	secretProblems       []OverviewProblem // for operators
 	cluster              selection.Cluster
+	limited              bool // cluster has only the nodes of a limit
 	state                fleet.State
 	found                problem.Result
 	rollouts, operations []RolloutView // the unfinished ones
@@ -172,7 +173,7 @@ func (s snapshot) limitedTo(limit access.Limit) snapshot {
 			nodes, own[n.Name], grid[n.Name] = append(nodes, n), true, s.grid[n.Name]
 		}
 	}
-	s.cluster.Nodes, s.Racks, s.grid = nodes, nodestate.Racks(nodes), grid
+	s.cluster.Nodes, s.Racks, s.grid, s.limited = nodes, nodestate.Racks(nodes), grid, true
 	s.Problems = briefProblems(s.found.Problems(problem.Query{Among: own}))
 	s.Rollouts, s.Operations = descriptions(viewsAmong(s.rollouts, own)), descriptions(viewsAmong(s.operations, own))
 	summary := *s.Summary
@@ -210,6 +211,9 @@ func (s snapshot) match(text string) (names, warnings []string, err error) {
 		return nil, nil, err
 	}
 	listed, _, _ := chosen.Names()
+	if len(listed) == 0 && s.limited {
+		return chosen.Among(s.cluster)
+	}
 	if len(listed) == 0 {
 		names, err = chosen.Matches(s.cluster)
 		return names, chosen.Warnings(slices.Values(s.cluster.Nodes)), err

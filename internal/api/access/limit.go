@@ -8,6 +8,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
+	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // AllNodes is the selection of a technician without a limit.
@@ -105,4 +107,24 @@ func (l Limit) Keep(state fleet.State, names []string) []string {
 		return names
 	}
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !l.Has(state, name) })
+}
+
+// Select returns the nodes of l in a selection, which may be none, and warnings. Neither depends on other nodes, so
+// they confirm no guess about those. The exception is a warning that a rack or group with nodes of l has further ones.
+func (l Limit) Select(state fleet.State, o selection.Observer, text string) (own, warnings []string, err error) {
+	s, err := selection.Parse(text)
+	if _, onlyNames, _ := s.Names(); l.all || onlyNames || err != nil {
+		own, err = patch.MatchNodes(state, o, text)
+		return l.Keep(state, own), nil, err
+	}
+	own, warnings, err = s.Among(selection.Cluster{
+		Nodes: slices.Collect(l.Nodes(state)), Profiles: slices.Collect(state.Profiles()), Observed: o,
+	})
+	if len(own) > 0 && strings.HasPrefix(text, "@") && !strings.Contains(text, ",") {
+		if all, _ := patch.MatchNodes(state, o, text); len(all) > len(own) {
+			warnings = append(warnings, fmt.Sprintf("%+.200q also has %s outside your limit; they are left out",
+				text, phrase.Count(len(all)-len(own), "node")))
+		}
+	}
+	return own, warnings, err
 }
