@@ -68,8 +68,6 @@ func newBurnInList(a *app) *cobra.Command {
 				t.add(orDashes(v.Node, "running", "", "", v.Due, printable(v.Running))...)
 			case v.Due != "":
 				t.add(v.Node, "due", "-", "-", v.Due, "-")
-			case len(v.BurnIns) == 0:
-				t.add(v.Node, "none", "-", "-", "-", "-")
 			}
 		}
 		return result{data: all, table: t, names: names}, err

@@ -20,18 +20,10 @@ const (
 	fewValues    = 4  // up to this many different values are each shown with their nodes
 )
 
-// foldPlan returns a plan, or its folded form if standard output is a terminal. A pipe always gets the whole plan.
+// foldPlan returns a plan, or its folded form if it is long and standard output is a terminal.
 func (a *app) foldPlan(cmd *cobra.Command, plan string, fold func() string) string {
-	if !a.isTerminal(cmd.OutOrStdout()) {
-		return plan
-	}
-	return foldIfLong(cmd, plan, fold)
-}
-
-// foldIfLong returns a short plan as it is, and otherwise what fold returns, below a line that says how to see it all.
-func foldIfLong(cmd *cobra.Command, plan string, fold func() string) string {
 	lines := strings.Count(plan, "\n")
-	if lines <= maxPlanLines {
+	if lines <= maxPlanLines || !a.isTerminal(cmd.OutOrStdout()) {
 		return plan
 	}
 	folded := fold()

@@ -78,27 +78,17 @@ func TestFoldedQuestionNamesTheDryRun(t *testing.T) {
 	}
 }
 
-func TestFileGetsAFoldedPlanOnlyOfTheNewNodesOfATable(t *testing.T) {
+func TestFileGetsTheWholePlan(t *testing.T) {
 	_, e := fakeCluster(t)
+	out, err := os.Create(filepath.Join(t.TempDir(), "plan"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	args := []string{"import", "csv", "--dry-run", deliveryTable(t, 200)}
-	isFolded := func() bool {
-		out, err := os.Create(filepath.Join(t.TempDir(), "plan"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		status := run(t.Context(), e, args, strings.NewReader(""), out, io.Discard)
-		text, err := os.ReadFile(out.Name())
-		if err != nil || out.Close() != nil || status != exitOK {
-			t.Fatalf("status %d: %v", status, err)
-		}
-		return strings.HasPrefix(string(text), "This plan is folded.")
-	}
-	if !isFolded() {
-		t.Error("the plan for new nodes is not folded")
-	}
-	mustRun(t, e, "node add n100")
-	if isFolded() {
-		t.Error("a plan that changes an existing node is folded")
+	status := run(t.Context(), e, args, strings.NewReader(""), out, io.Discard)
+	text, err := os.ReadFile(out.Name())
+	if err != nil || out.Close() != nil || status != exitOK || !strings.Contains(string(text), "add node n100") {
+		t.Errorf("got status %d, %v and\n%.300s\nwant a plan with each node", status, err, text)
 	}
 }
 

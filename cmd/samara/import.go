@@ -198,14 +198,10 @@ func (i *importer) report(cmd *cobra.Command, ch api.Change) result {
 	}
 	columns := formatColumns(i.columns)
 	text := withBlankLine(columns+findings.String()+b.String()) + formatChange(brief)
-	// A log need not repeat the new nodes of a table, because the table has all their values.
-	onlyAdds := !slices.ContainsFunc(ch.Changed, func(d api.Difference) bool { return d.Action != "add" })
-	if out := cmd.OutOrStdout(); i.isTerminal(out) || i.columns != nil && onlyAdds && isRegularFile(out) {
-		text = foldIfLong(cmd, text, func() string {
-			return withBlankLine(columns+b.String()) + foldDifferences(brief) + findings.String() +
-				formatOutcome(brief) + firstLines(warningLines(i.warnings))
-		})
-	}
+	text = i.foldPlan(cmd, text, func() string {
+		return withBlankLine(columns+b.String()) + foldDifferences(brief) + findings.String() +
+			formatOutcome(brief) + firstLines(warningLines(i.warnings))
+	})
 	return result{text: text, data: struct {
 		Columns  []nodetable.Column   `json:"columns,omitempty"`
 		Findings []migrate.Finding    `json:"findings,omitempty"`
@@ -222,15 +218,6 @@ func withBlankLine(text string) string {
 		return ""
 	}
 	return text + "\n"
-}
-
-func isRegularFile(stream any) bool {
-	f, ok := stream.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode().IsRegular()
 }
 
 // storeSecrets stores the files that templates include.
