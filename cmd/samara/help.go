@@ -25,7 +25,7 @@ func commandHeadings(cmd *cobra.Command) []heading {
 		"samara": {
 			{"Set up a cluster", "init doctor serve controller network cluster disks import"},
 			{"Define what nodes boot", "node profile image overlay secret"},
-			{"Operate nodes", "power reboot rollout maintenance burn-in operation console ssh"},
+			{"Operate nodes", "power reboot rollout maintenance replacement burn-in operation console ssh"},
 			{"Monitor and troubleshoot", "status top dashboard explain problem events webhook support-bundle"},
 			{"Manage the configuration", "export plan apply history diff watch revert rollback backup restore"},
 			{"Connect users and other tools", "user sso login logout context hosts inventory kubernetes"},

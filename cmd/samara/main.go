@@ -167,6 +167,10 @@ func run(ctx context.Context, e environment, args []string, stdin io.Reader, std
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		text = "interrupted"
 	}
+	name := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
+	if errors.Is(err, fleet.ErrForbidden) && !strings.HasPrefix(text, name) { // the controller does not know the command
+		text = name + ": " + text
+	}
 	_, _ = fmt.Fprintf(stderr, "samara: %s\n", printable(text)) // there is no other place to report it
 	return exitStatus(err)
 }
@@ -250,7 +254,7 @@ func newRoot(e environment) *cobra.Command {
 		group("secret", "Manage secret files that templates include", newSecretSet(a), newSecretList(a),
 			newSecretDelete(a), newSecretRestore(a), newSecretForget(a)),
 		newPower(a), newReboot(a), newRollout(a), newConsole(a), newHosts(a), newSSH(a), newInventory(a),
-		newMaintenance(a), newOperation(a), newBurnIn(a),
+		newMaintenance(a), newOperation(a), newBurnIn(a), newReplacement(a),
 		group("network", "Manage the networks on which nodes boot or have addresses",
 			newNetworkAdd(a), newNetworkSet(a), newNetworkList(a), newNetworkShow(a), newNetworkDelete(a),
 			newNetworkExclusions(a)),

@@ -128,7 +128,8 @@ or draining. The others are drained, or off if they were switched off.`,
 			views, err = c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})
 		}
 		names := mapSlice(all, func(m fleet.Maintenance) string { return m.Node })
-		return result{data: all, table: maintenanceTable(all, views), names: names}, err
+		t := maintenanceTable(all, views)
+		return result{data: all, table: t, text: t.String() + formatRequests(all), names: names}, err
 	})
 }
 
@@ -144,7 +145,7 @@ func maintenanceTable(all []fleet.Maintenance, views []api.NodeView) table {
 	}
 	rowOf := func(m fleet.Maintenance) row {
 		r := row{m, maintenanceState(m.Stage, isOff[m.Node])}
-		r.Node = ""
+		r.Node, r.Replacement = "", nil
 		return r
 	}
 	t := table{head: []string{"NODES", "STATE", "SINCE", "UNTIL", "BY", "REASON"}}
@@ -184,6 +185,9 @@ func describeMaintenance(m fleet.Maintenance) string {
 	}
 	if m.Stage != "" {
 		text += "; jobs may still run"
+	}
+	if m.Replacement != nil {
+		text += "; a request for new parts waits"
 	}
 	return text + ")"
 }

@@ -52,13 +52,9 @@ func (r *Request) action() *access.Action {
 	return a
 }
 
-// decide is access.Decide for the caller and the state of r, with the request in its error.
+// decide is access.Decide for the caller and the state of r.
 func (r *Request) decide(a access.Action) (access.Limit, error) {
-	limit, err := access.Decide(r.State, r.accessUser(), a)
-	if err != nil {
-		return limit, fmt.Errorf("%s %s: %w", r.Method, r.URL.Path, err)
-	}
-	return limit, nil
+	return access.Decide(r.State, r.accessUser(), a)
 }
 
 func (c caller) accessUser() access.User {

@@ -64,8 +64,9 @@ var (
 		doc:   "The machines that differ from the others of their model, among all nodes or the selected ones.",
 	}
 	RefreshHardware = ProgressEndpoint[RefreshHardwareRequest, []power.Result]{
-		route: "POST /v1/hardware/refresh", allow: operators, readOnly: true, limit: maxNodeList,
-		doc: "Read the inventory and the BIOS settings from the BMCs of nodes now. The answer is lines of JSON.",
+		route: "POST /v1/hardware/refresh", allow: technicians, scoped: true, readOnly: true, limit: maxNodeList,
+		doc: "Read the inventory and the BIOS settings from the BMCs of nodes now. The answer is lines of JSON. " +
+			"Technicians may do that for nodes in maintenance.",
 	}
 	CopyBaseline = Endpoint[BaselineRequest, Change]{
 		route: "POST /v1/config/baseline", allow: operators, changes: true, edits: true,
@@ -89,7 +90,7 @@ var (
 	}
 )
 
-// A HardwareHandler serves the inventory, and the settings that are copied from it.
+// A HardwareHandler serves the inventory, the settings that are copied from it, and the requests for new parts.
 type HardwareHandler struct {
 	Changer   *Changer
 	View      *monitor.View
@@ -103,12 +104,25 @@ func (h HardwareHandler) Routes() []Route {
 		ListOutliers.Bind(h.listOutliers),
 		CopyBaseline.Bind(h.copyBaseline),
 		FillHardware.Bind(h.fillHardware),
+		RequestReplacement.Bind(h.requestReplacement),
+		CancelReplacement.Bind(h.cancelReplacement),
+		ConfirmReplacement.Bind(h.confirmReplacement),
 	}
 }
 
 // A RefreshHardwareRequest names the nodes whose BMCs are to be read.
 type RefreshHardwareRequest struct {
 	Nodes []string `json:"nodes"`
+}
+
+func (q *RefreshHardwareRequest) validate(r *Request) error {
+	if !r.route.allow.forUsers() { // the controller that asks has authorized its user
+		return nil
+	}
+	a := r.action()
+	a.Nodes, a.InMaintenance = q.Nodes, true
+	_, err := r.decide(*a)
+	return err
 }
 
 // A BaselineRequest copies the baseline of a profile from the machine of a node.

@@ -185,5 +185,9 @@ func (h UserHandler) setUserNodes(ctx context.Context, r *Request, q UserNodes) 
 }
 
 func (h UserHandler) deleteUser(ctx context.Context, r *Request, _ None) (Change, error) {
-	return h.Changer.Change(ctx, r, fleet.DeleteUser{Name: r.PathValue("user")})
+	r.readNewest(ctx)
+	u, _ := r.State.User(r.PathValue("user")) // the change refuses one that does not exist
+	done, err := h.Changer.Change(ctx, r, fleet.DeleteUser{Name: r.PathValue("user")})
+	done.Warnings = append(done.Warnings, access.Leftovers(r.State, u, r.now())...)
+	return done, err
 }

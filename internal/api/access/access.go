@@ -41,6 +41,8 @@ type Action struct {
 	Edits  bool           // it changes the configuration
 	Nodes  []string       // the nodes that the request names
 
+	InMaintenance bool // a technician may do it only while those nodes are in maintenance
+
 	DryRole fleet.UserRole // the lowest that may make a dry run instead; only a denial mentions it
 }
 
@@ -72,10 +74,7 @@ func Decide(state fleet.State, u User, a Action) (Limit, error) {
 			"change the site's files and apply them, or switch the cluster's setting dashboard_lock off")
 	}
 	limit := limitOf(grants)
-	if limit.IsAll() {
-		return limit, nil
-	}
-	if !a.Scoped {
+	if !limit.IsAll() && !a.Scoped {
 		return deny("it covers the whole cluster, and the user is limited to "+limit.String(),
 			"ask a user who has rights to all nodes")
 	}
@@ -83,6 +82,12 @@ func Decide(state fleet.State, u User, a Action) (Limit, error) {
 	if len(outside) > 0 {
 		return deny(fmt.Sprintf("the limit %s does not include %s", limit, fleet.NodeRange(outside)),
 			"samara node list shows your nodes, and an admin can add others")
+	}
+	if a.InMaintenance && len(u.grantsOf(fleet.UserOperator)) == 0 {
+		if others := slices.DeleteFunc(slices.Clone(a.Nodes), state.InMaintenance); len(others) > 0 {
+			return deny("it takes the role operator for "+fleet.NodeRange(others),
+				"a technician may do it for nodes in maintenance")
+		}
 	}
 	return limit, nil
 }

@@ -72,7 +72,16 @@ func UntrustedCertificate(ctx context.Context, m bmc.Machine) (string, error) {
 	}
 	// It may need pinnedSuites, and then a pin, whoever has signed its certificate. No certificate matches this pin.
 	m.BMC.Certificate = "none"
-	conn, err = (&tls.Dialer{Config: tlsConfig(m)}).DialContext(ctx, "tcp", redfishAddress(m).String())
+	return NewCertificate(ctx, m)
+}
+
+// NewCertificate is like UntrustedCertificate, but also returns a certificate that is not the one which the settings
+// name. Both only make a TLS handshake, and send no password.
+func NewCertificate(ctx context.Context, m bmc.Machine) (string, error) {
+	if m.BMC.Certificate == "" || m.CheckAddress() != nil {
+		return UntrustedCertificate(ctx, m)
+	}
+	conn, err := (&tls.Dialer{Config: tlsConfig(m)}).DialContext(ctx, "tcp", redfishAddress(m).String())
 	if err == nil {
 		return "", conn.Close()
 	}

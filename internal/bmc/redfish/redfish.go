@@ -237,8 +237,9 @@ func Explain(m bmc.Machine, err error) error {
 			m.ItsBMC(), condition, m.Name())
 	case errors.As(err, &changed):
 		return bmc.Errorf("%s has another certificate than the trusted one%s; if that is its new one, "+
-			"forget the old one: samara node unset %s --bmc-certificate",
-			m.ItsBMC(), bmc.Specific{Text: ", with the SHA-256 fingerprint " + changed.fingerprint}, m.Name())
+			"forget the old one: samara node unset %s --bmc-certificate; as a technician: samara replacement request %s",
+			m.ItsBMC(), bmc.Specific{Text: ", with the SHA-256 fingerprint " + changed.fingerprint}, m.Name(),
+			bmc.Specific{Text: m.Node, General: "NODE"})
 	case isAlert(err) && m.BMC.Certificate == "":
 		return bmc.Errorf("%s refuses the TLS handshake; older cipher suites are offered once its "+
 			"certificate is trusted: samara power trust %s", m.ItsBMC(), m.Name())

@@ -62,6 +62,9 @@ func maintenanceEndKind() Kind {
 		options: "burn_in no_reboot",
 		command: func(q OperationRequest) []string { return []string{"maintenance", "end", q.Select} },
 		omit: func(c Cluster, n fleet.Node) string {
+			if m, _ := c.State.Maintenance(n.Name); m.Replacement != nil {
+				return "an operator has yet to confirm the new parts; to do without them: samara replacement cancel NODE"
+			}
 			name := outageOf(c.State, n.Name)
 			return reasonIf(!c.State.InMaintenance(n.Name), "not in maintenance"+
 				reasonIf(name != "", " yet; to cancel that: samara operation abort "+name))

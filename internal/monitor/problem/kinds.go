@@ -113,6 +113,8 @@ func Kinds() []Kind {
 		{"repair-stopped", Warning, "Repairs have stopped, since many nodes failed together.", everywhere, repairStopped},
 		{"repair-failed", Warning, "A repair has given up on a node.", everywhere, repairFailed},
 		{"maintenance-overdue", Warning, "A maintenance has outlasted its planned end.", everywhere, maintenanceOverdue},
+		{"replacement-requested", Warning, "A technician waits for an operator to confirm the new parts of a node.",
+			everywhere, replacementRequested},
 		{"node-held", Warning, "Nodes are held at an earlier configuration.", everywhere, nodeHeld},
 		{"setting-invalid", Warning, "A stored value would be refused today.", bySurvey, settingInvalid},
 		{"slurm-memory", Warning, "Slurm gives nodes 1 MB of memory.", bySurvey, slurmMemory},

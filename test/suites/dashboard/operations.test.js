@@ -1,7 +1,7 @@
 // Operations that are no rollouts. The cluster is that of use.test.js: c0002 fails, and has the profile compute.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { button, card, checkAccessibility, choose, logIn, operation, samara, visit } from "./scene.js";
+import { button, card, checkAccessibility, choose, inspect, logIn, operation, samara, visit } from "./scene.js";
 
 const markup = process.env.MARKUP;
 
@@ -28,6 +28,31 @@ test("an operator starts a maintenance, finds it on a node's page, and ends it",
     await card(page, "Maintenance").getByText(text).waitFor();
   }
 
+  await button(card(page, "New parts"), "Request").click();
+  await dialog.getByLabel("MAC address").fill("02:00:00:00:78:01");
+  await dialog.getByText("02:00:00:00:78:01").waitFor();
+  await button(dialog, "Request new parts").click();
+  await button(card(page, "New parts"), "Reject").click();
+  await button(dialog, "Cancel the request").click();
+  await card(page, "New parts").getByText("needs a request").waitFor();
+  await samara("replacement", "request", "c0011", "--bmc-certificate", "ab".repeat(32));
+  await visit(page, "#/nodes/c0011");
+  await button(card(page, "New parts"), "Confirm").waitFor();
+  await inspect(page, "replacement");
+  await button(card(page, "New parts"), "Confirm").click();
+  await dialog.getByRole("row", { name: `bmc.certificate ${"ab".repeat(32)}` }).waitFor();
+  await inspect(page, "replacement-plan");
+  await button(dialog, "Confirm new parts").click();
+  await card(page, "New parts").getByText("needs a request").waitFor();
+
+  await samara("replacement", "request", "c0011", "--bmc-certificate", "cd".repeat(32));
+  await button(page.getByRole("group", { name: "Remedies of replacement-requested" }), "Confirm").click();
+  await dialog.getByRole("row", { name: "cd".repeat(32) }).waitFor();
+  await button(dialog, "Confirm").click();
+  await dialog.waitFor({ state: "hidden" });
+  assert.equal(JSON.parse(await samara("node", "show", "c0011", "-o", "json")).bmc.certificate, "cd".repeat(32));
+
+  await visit(page, "#/nodes/c0010");
   await choose(page, "Maintenance", "End maintenance");
   await dialog.getByText("samara maintenance end c0010").waitFor();
   await button(dialog, "End maintenance of 1 node").click();

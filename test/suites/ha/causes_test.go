@@ -329,6 +329,20 @@ var causes = map[problem.Code]cause{
 			x.samara(t, "maintenance", "start", x.node, "-m", "fans", "--until", "10s")
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara maintenance end forgotten") }},
+	"replacement-requested": {in: nodeScene, node: "repaired",
+		make: func(t *testing.T, x *trial) {
+			x.bootWithRedfish(t, 228)
+			x.samara(t, "maintenance", "start", x.node, "-m", "mainboard", "--detach")
+			x.samara(t, "node", "set", x.node, "--bmc-certificate", strings.Repeat("0", 64))
+			refusal := x.fourth.run(t, "power", "status", x.node)
+			x.samara(t, x.fourth.suggested(t, refusal, "samara replacement request repaired")...)
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara replacement cancel repaired", "--dry-run")
+			x.samara(t, append(strings.Fields(regexp.MustCompile(`replacement confirm repaired \d+`).FindString(x.said.out)),
+				"--yes")...)
+			x.samara(t, "power", "status", x.node)
+		}},
 	"rollout-rolled-back": {in: nodeScene, subject: "undone", node: "canary2", silenced: true,
 		make: func(t *testing.T, x *trial) { x.rollOutBadImage(t, "--rollback") },
 		fix: func(t *testing.T, x *trial) {

@@ -10,6 +10,7 @@ import { lookOf } from "./looks.js";
 import { nodeMenus } from "./menus.js";
 import { driftCard, lamp, lampButtons, sensorsCard } from "./ondemand.js";
 import { problemList } from "./problems.js";
+import { replacementCard } from "./replacement.js";
 import { href, selectionHref } from "./route.js";
 import { rackSelection } from "./selection.js";
 import {
@@ -69,6 +70,7 @@ function overview(name, path, node, query) {
   const events = load("/v1/events", 5000, { select: name, limit: 15 });
   return [
     maintenance(node.value?.maintenance),
+    replacementCard(node.value?.maintenance),
     loaded(explanation, problems),
     h("div.split", {},
       h("div.stack", {},
