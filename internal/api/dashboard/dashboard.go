@@ -1,27 +1,22 @@
-// Package dashboard serves the web page of a controller. The page is the ES modules in the directory page, as they are
-// written. It shows what the API computes: see docs/internals.md.
+// Package dashboard serves the web page of a controller. The page is the ES modules in the directory page, without a
+// build step. It shows what the API computes: see docs/internals.md.
 package dashboard
 
 import (
-	"embed"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
 // DefaultPort is the dashboard's TCP port, unless a site chooses another.
 const DefaultPort = 7604
-
-//go:embed page/*.html page/*.css page/*.js page/*.svg
-//go:embed page/xterm/xterm.mjs page/xterm/xterm.css page/xterm/LICENSE
-var files embed.FS
 
 // policy lets the page load only its own files, and makes the browser refuse every assignment of HTML (Trusted Types).
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; " +
@@ -34,25 +29,25 @@ var ipv6Host = regexp.MustCompile(`\[.*\]`)
 // Handler serves the page, and passes requests below /v1 to api unless another origin has sent them. others returns
 // the URLs of the other controllers' dashboards, which the page may probe when this one is gone.
 func Handler(api http.Handler, others func() []string) http.Handler {
-	// Without this a browser finds the modules one level of imports after the other.
-	modules := withImports("start.js", "main.js")
-	for i, name := range modules {
-		modules[i] = "</" + name + ">; rel=modulepreload"
-	}
+	load := sync.OnceValue(func() *page { return newPage(embedded) })
 	mux := http.NewServeMux()
 	mux.Handle("/v1/", sameOrigin(api))
+	for _, route := range compressedRoutes() {
+		mux.Handle(route, sameOrigin(compressed(api)))
+	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
 		connect := "; connect-src 'self'"
 		for _, other := range others() {
 			connect += " " + ipv6Host.ReplaceAllLiteralString(other, "*")
 		}
 		w.Header().Set("Content-Security-Policy", policy+connect)
-		w.Header().Set("Link", strings.Join(modules, ", "))
-		http.ServeFileFS(w, r, files, "page/index.html")
+		load().serve(w, r, "index.html")
 	})
-	serveFile := func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, files, "page"+r.URL.Path) }
-	mux.HandleFunc("GET /{file}", serveFile)
-	mux.HandleFunc("GET /xterm/{file}", serveFile)
+	files := http.NewServeMux() // a pattern for all paths of one method would conflict with that of the API
+	files.HandleFunc("GET /{path...}", func(w http.ResponseWriter, r *http.Request) {
+		load().serve(w, r, r.PathValue("path"))
+	})
+	mux.Handle("/", files)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", policy)
@@ -62,28 +57,6 @@ func Handler(api http.Handler, others func() []string) http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		mux.ServeHTTP(w, r)
 	})
-}
-
-// staticImport matches the end of an import declaration, and not an import that the page makes later.
-var staticImport = regexp.MustCompile(`(?m) from "\./(\w+\.js)";$`)
-
-// withImports returns the names of some modules of the page, each followed by all that it needs to start.
-func withImports(modules ...string) (all []string) {
-	var add func(name string)
-	add = func(name string) {
-		if slices.Contains(all, name) {
-			return
-		}
-		all = append(all, name)
-		source, _ := files.ReadFile("page/" + name) // the browser reports a module that is missing
-		for _, match := range staticImport.FindAllSubmatch(source, -1) {
-			add(string(match[1]))
-		}
-	}
-	for _, name := range modules {
-		add(name)
-	}
-	return all
 }
 
 // sameOrigin refuses the requests that a browser sends for a page of another origin. This is the second barrier: a

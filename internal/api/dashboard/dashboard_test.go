@@ -93,8 +93,8 @@ func TestXtermIsServedButNotPreloaded(t *testing.T) {
 		if got := w.Header().Get("Content-Type"); w.Code != http.StatusOK || !strings.HasPrefix(got, want) {
 			t.Errorf("%s: got %d with %s, want %s", path, w.Code, got, want)
 		}
-		if link := w.Header().Get("Link"); strings.Contains(link, "xterm") {
-			t.Errorf("%s preloads %s", path, link)
+		if path == "/" && strings.Contains(w.Body.String(), "xterm") {
+			t.Errorf("the index preloads xterm.js:\n%s", w.Body)
 		}
 	}
 }
@@ -103,10 +103,10 @@ func TestPagePreloadsOnlyWhatTheFirstViewsNeed(t *testing.T) {
 	w := httptest.NewRecorder()
 	Handler(http.NotFoundHandler(), func() []string { return nil }).
 		ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
-	link := w.Header().Get("Link")
+	index := w.Body.String()
 	for module, want := range map[string]int{"start.js": 1, "dom.js": 1, "paint.js": 1, "csv.js": 1, "history.js": 0} {
-		if got := strings.Count(link, "</"+module+">; rel=modulepreload"); got != want {
-			t.Errorf("%s is preloaded %d times, want %d: %s", module, got, want, link)
+		if got := len(regexp.MustCompile(`"modulepreload" href="\w+/`+module).FindAllString(index, -1)); got != want {
+			t.Errorf("%s is preloaded %d times, want %d: %s", module, got, want, index)
 		}
 	}
 }

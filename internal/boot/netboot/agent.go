@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/initramfs"
+	"github.com/samara-hpc/samara/internal/lib/httpcoding"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -33,7 +33,7 @@ func (s *Server) serveAgent(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("agent %s: no image boots with it", digest.Short()), http.StatusNotFound)
 		return
 	}
-	compressed := acceptsGzip(r.Header.Get("Accept-Encoding"))
+	compressed := httpcoding.AcceptsGzip(r.Header.Get("Accept-Encoding"))
 	agent, err := s.agents.get(agentKey{digest, compressed}, archives, s.cache)
 	if err != nil {
 		s.logCannotBoot("agent", fmt.Errorf("agent %s: %w", digest.Short(), err))
@@ -62,16 +62,6 @@ func (s *Server) serveAgent(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(len(agent))) // http.ServeContent omits it with an encoding
 	}
 	rw.serveContent(r, newMemoryReader(agent))
-}
-
-// acceptsGzip reports whether the value of Accept-Encoding names gzip with a weight above 0 (RFC 9110, 12.5.3).
-func acceptsGzip(field string) bool {
-	for item := range strings.SplitSeq(strings.ToLower(field), ",") {
-		if coding, weight, _ := strings.Cut(item, ";"); strings.TrimSpace(coding) == "gzip" {
-			return strings.TrimRight(strings.TrimSpace(weight), "0.") != "q="
-		}
-	}
-	return false
 }
 
 // queueForAgent is bootQueue.admitForAgent, and shows in the machine's timeline that it waits.

@@ -177,22 +177,6 @@ func TestTheAgentIsCompressedForThoseWhoAcceptIt(t *testing.T) {
 	}
 }
 
-func FuzzAcceptsGzip(f *testing.F) {
-	for field, want := range map[string]bool{
-		"": false, "identity": false, "gzipped": false, "gzip;q=0": false, "br, gzip ; Q=0.000": false,
-		"gzip": true, "br, GZIP": true, "gzip;q=0.5": true, "gzip; q=1.0, br;q=0": true,
-	} {
-		if f.Add(field); acceptsGzip(field) != want {
-			f.Errorf("acceptsGzip(%q) is not %t", field, want)
-		}
-	}
-	f.Fuzz(func(t *testing.T, field string) {
-		if acceptsGzip(field) && !strings.Contains(strings.ToLower(field), "gzip") {
-			t.Errorf("accepted %q", field)
-		}
-	})
-}
-
 func TestATransferOfTheAgentHasASlotUntilItEnds(t *testing.T) {
 	for name, end := range map[string]func(net.Conn){
 		"it is complete": func(c net.Conn) { _, _ = io.Copy(io.Discard, c) },
