@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/form"
 	"github.com/samara-hpc/samara/internal/config/fieldtag"
 )
 
@@ -114,34 +115,29 @@ func flagHeadings(cmd *cobra.Command) []heading {
 }
 
 // fieldHeadings returns the headings for the flags of nodes and profiles. A field stands under the key in its tag
-// "heading", in the order of the fields. Before them come the flags that a row names: those that are no field's, and
+// "heading", in the order of the fields. Before them come the flags that first names: those that are no field's, and
 // those that read better in another order.
 func fieldHeadings() (all []heading) {
 	keys, flags := fieldtag.ByPath("heading"), map[string]string{}
 	for _, f := range fieldsOf(fleet.ObjectNode) {
 		flags[keys[f.Path]] += " " + f.name
 	}
-	for _, row := range []struct{ key, title, first string }{
-		{"labels", "Profiles and labels", "profile add-profile remove-profile rack group groups add-group remove-group " +
-			"cluster"},
-		{"image", "Image and kernel", "image arch kernel-version *kernel-arg init root"},
-		{"overlays", "Overlays and templates",
-			"*-overlays *-overlay tag remove-tag resource *-resource-item hosts-file full-hostname"},
-		{"network", "Network interfaces", "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +
-			"aliases *-alias interface-tag remove-interface*"},
-		{"bmc", "BMC and power control", "bmc-* remove-bmc-tag"},
-		{"scratch", "Scratch space, swap and image cache", ""},
-		{"disks", "Disks and partitions", "disk disk-* remove-disk partition partition-* remove-partition"},
-		{"raid", "RAID arrays", "raid raid-* *-raid-device remove-raid"},
-		{"filesystems", "Filesystems", "filesystem filesystem-* *-filesystem-option remove-filesystem"},
-		{"health", "Health checks and draining", "check check-timeout check-interval on-fault scheduler"},
-		{"operations", "Order, budgets, repair and burn-in", "after add-after remove-after"},
-		{"hardware", "Expected hardware", ""},
-		{"firmware", "Firmware and BIOS", ""},
-		{"distribution", "Image distribution", ""},
-		{"trust", "Trusted boot", ""},
-	} {
-		all = append(all, heading{row.title, row.first + flags[row.key]})
+	first := map[string]string{
+		"labels": "profile add-profile remove-profile rack group groups add-group remove-group " +
+			"cluster",
+		"image":    "image arch kernel-version *kernel-arg init root",
+		"overlays": "*-overlays *-overlay tag remove-tag resource *-resource-item hosts-file full-hostname",
+		"network": "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +
+			"aliases *-alias interface-tag remove-interface*",
+		"bmc":         "bmc-* remove-bmc-tag",
+		"disks":       "disk disk-* remove-disk partition partition-* remove-partition",
+		"raid":        "raid raid-* *-raid-device remove-raid",
+		"filesystems": "filesystem filesystem-* *-filesystem-option remove-filesystem",
+		"health":      "check check-timeout check-interval on-fault scheduler",
+		"operations":  "after add-after remove-after",
+	}
+	for _, g := range form.Groups() {
+		all = append(all, heading{g.Title, first[g.Key] + flags[g.Key]})
 	}
 	return all
 }

@@ -16,14 +16,17 @@ import (
 // A Form has the fields of one kind of object, and the values that some objects of that kind have.
 type Form struct {
 	Revision fleet.Revision `json:"revision"`
-	Objects  int            `json:"objects"` // how many objects the values are from
+	Objects  int            `json:"objects"`          // how many objects the values are from
+	Groups   []string       `json:"groups,omitempty"` // the titles of the fields' groups, in the order to show them
 	Fields   []Input        `json:"fields"`
 	Values   []SharedValue  `json:"values"` // what the objects set or inherit
 }
 
 // An Input is a field that users can set.
 type Input struct {
-	Path        string          `json:"path"` // with "*" for each name that users choose
+	Path        string          `json:"path"`            // with "*" for each name that users choose
+	Labels      []string        `json:"labels"`          // for people, one for each name in Path
+	Group       string          `json:"group,omitempty"` // the title of its Group; the settings of networks have none
 	Kind        fleet.FieldKind `json:"kind"`
 	Doc         string          `json:"doc"`
 	Secret      bool            `json:"secret,omitempty"`
@@ -105,9 +108,22 @@ func suggestions(s fleet.State) map[string][]string {
 // New returns the form of the objects with some names, or without names that of a new object.
 func New(s fleet.State, kind string, names []string) (Form, error) {
 	form := Form{Revision: s.Revision(), Objects: len(names)}
-	suggested := suggestions(s)
+	suggested, keys, titles := suggestions(s), fieldtag.ByPath("heading"), map[string]string{}
+	if kind != fleet.ObjectNetwork {
+		for _, g := range Groups() {
+			form.Groups, titles[g.Key] = append(form.Groups, g.Title), g.Title
+		}
+	}
 	for _, f := range Fields(kind) {
-		form.Fields = append(form.Fields, Input{f.Path, f.Kind, f.Doc, f.Secret, suggested[f.Path]})
+		form.Fields = append(form.Fields, Input{
+			Path:        f.Path,
+			Labels:      labelsOf(f.Path),
+			Group:       titles[keys[f.Path]],
+			Kind:        f.Kind,
+			Doc:         helpOf(f),
+			Secret:      f.Secret,
+			Suggestions: suggested[f.Path],
+		})
 	}
 	values, profileLists := collector{}, map[string][]string{}
 	for _, name := range names {

@@ -43,6 +43,40 @@ func site(t *testing.T) fleet.State {
 	return s
 }
 
+func TestFieldsHaveLabelsAndGroups(t *testing.T) {
+	got := map[string]string{}
+	for _, kind := range []string{fleet.ObjectNetwork, fleet.ObjectNode} {
+		form, err := New(site(t), kind, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range form.Fields {
+			got[f.Path] = f.Group + ": " + strings.Join(f.Labels, ", ")
+			if slices.Contains(form.Groups, f.Group) != (kind == fleet.ObjectNode) || slices.Contains(f.Labels, "") {
+				t.Errorf("%s of a %s has %q", f.Path, kind, got[f.Path])
+			}
+		}
+	}
+	for path, want := range map[string]string{
+		"prefetch_ram":     "Image distribution: prefetch RAM",
+		"interfaces.*.mac": "Network interfaces: interface, interface, MAC address",
+		"checks.*":         "Health checks and draining: health check, health check",
+		"bios.*":           "Firmware and BIOS: BIOS setting, BIOS setting",
+		"bmc_pool":         ": BMC pool",
+	} {
+		if got[path] != want {
+			t.Errorf("%s: got %q, want %q", path, got[path], want)
+		}
+	}
+	for path := range irregularLabels {
+		if got[path] == "" && !slices.ContainsFunc(fleet.Fields(), func(f fleet.Field) bool {
+			return strings.HasPrefix(f.Path, path+".*")
+		}) {
+			t.Errorf("%s has a label, but is no field", path)
+		}
+	}
+}
+
 func TestFormsHaveOwnAndInheritedValues(t *testing.T) {
 	s := site(t)
 	for phrase, x := range map[string]struct{ kind, names, path, want string }{

@@ -31,6 +31,8 @@ test("a node is edited by keyboard, with the plan of the command line", async (t
   await tabTo(page, button(page, "Edit"));
   await keyboard.press("Enter");
   await row(page, "bmc.user").getByText("From profile compute: admin").waitFor();
+  await dialog(page).locator("section", { has: page.getByRole("heading", { name: "Network interfaces" }) })
+    .getByLabel("MAC address interfaces.default.mac", { exact: true }).waitFor();
   await inspect(page, "edit-node");
   const enter = async (words, ...values) => {
     await keyboard.press("ControlOrMeta+a");

@@ -4,7 +4,10 @@ import { promisify } from "node:util";
 import { button, controllers } from "./scene.js";
 
 export const dialog = (page) => page.getByRole("dialog");
-export const control = (page, path) => dialog(page).getByLabel(path, { exact: true });
+
+/** Returns a control by its label, or by the path of its setting. */
+export const control = (page, name) => dialog(page).getByLabel(name, { exact: true })
+  .or(dialog(page).locator(`:is(input, select, textarea)[id="setting-${encodeURIComponent(name)}"]`));
 
 /** Searches for a setting, and returns its control. */
 export async function find(page, path) {

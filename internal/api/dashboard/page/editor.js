@@ -10,9 +10,7 @@ import { badge, note } from "./widgets.js";
  * @import { Draft, Row, Value } from "./draft.js"
  */
 
-const sections = ["Set", "Inherited", "Not set"];
-
-/** If more settings than this are not set, they appear only on request. */
+/** If more settings than this are neither set nor inherited, they appear only on request. */
 const maxUnfolded = 12;
 
 // A change of the URL resets all forms, which would clear the controls of a dialog.
@@ -29,8 +27,8 @@ export class Editor {
   error = {};
   /** Fields that have had an error since the last search. They are shown in any case. @type {Set<string>} */
   flagged = new Set();
-  /** A row stays in its section until the next search, so that it keeps the focus. @type {Map<string, string>} */
-  placed = new Map();
+  /** The rows that have been in use since the last search. They stay, and so keep the focus. @type {Set<string>} */
+  used = new Set();
   /** What the controls are to show, by their ids. @type {Map<string, string>} */
   values = new Map();
 
@@ -44,19 +42,20 @@ export class Editor {
 
   draw() {
     const words = this.search.toLowerCase().split(/\s+/).filter(Boolean);
-    const inPath = (/** @type {Row} */ row) => Number(words.every((word) => row.path.toLowerCase().includes(word)));
-    const rows = this.draft.rows().filter((row) => matches(row, words) || this.flagged.has(row.path));
-    const grouped = Map.groupBy(rows.sort((a, b) => inPath(b) - inPath(a)), (row) => this.sectionOf(row));
-    const others = grouped.get("Not set") ?? [];
+    const inName = (/** @type {Row} */ row) => Number(hasAll(row.path, words)) + Number(hasAll(labelOf(row), words));
+    const groups = this.draft.form.groups ?? [];
+    const place = (/** @type {Row} */ row) => groups.indexOf(row.fields[0].group ?? "");
+    const rows = this.draft.rows().filter((row) => matches(row, words) || this.flagged.has(row.path))
+      .sort((a, b) => inName(b) - inName(a) || place(a) - place(b));
+    const others = rows.filter((row) => !this.isUsed(row));
     const folds = words.length === 0 && !this.showsAll && others.length > maxUnfolded;
-    if (folds) grouped.set("Not set", others.filter((row) => this.flagged.has(row.path)));
+    const shown = rows.filter((row) => !folds || this.isUsed(row) || this.flagged.has(row.path));
     const showAll = () => this.update(() => this.showsAll = true, others[0].path);
     this.values.clear();
     render(this.element, [
       this.searchField(rows),
-      h("div.settings", {},
-        sections.filter((title) => grouped.get(title)?.length).map((title) => h("section", { key: title },
-          h("h3", {}, title), h("ul", {}, grouped.get(title)?.map((row) => this.row(row)))))),
+      h("div.settings", {}, [...Map.groupBy(shown, (row) => row.fields[0].group ?? "")].map(([title, group]) =>
+        h("section", { key: title }, title && h("h3", {}, title), h("ul", {}, group.map((row) => this.row(row)))))),
       rows.length === 0 && note("No setting has these words in its name or its description."),
       folds && h("p", {}, button(`Show ${count(others.length, "more setting")}`, showAll)),
     ]);
@@ -86,7 +85,7 @@ export class Editor {
   /** @param {string} text */
   find(text) {
     this.search = text;
-    this.placed.clear();
+    this.used.clear();
     this.flagged.clear();
   }
 
@@ -99,15 +98,15 @@ export class Editor {
     if (field) this.flagged.add(field);
   }
 
-  /** @param {Row} row */
-  sectionOf({ type, path }) {
-    const { draft } = this, within = (/** @type {string} */ other) => isWithin(other, path);
-    if (type === "names") return "Not set";
-    if (!this.placed.has(path)) {
-      const own = draft.isSet(path) || draft.added.has(path) || [...draft.changes.keys()].some(within);
-      this.placed.set(path, own ? "Set" : [...draft.stored.keys()].some(within) ? "Inherited" : "Not set");
-    }
-    return this.placed.get(path);
+  /**
+   * Reports whether a row is set, inherited or changed.
+   * @param {Row} row
+   */
+  isUsed({ type, path }) {
+    if (type === "names") return false;
+    const { stored, changes, added } = this.draft;
+    if ([...stored.keys(), ...changes.keys(), ...added].some((other) => isWithin(other, path))) this.used.add(path);
+    return this.used.has(path);
   }
 
   /** @param {Row[]} rows that match */
@@ -133,7 +132,8 @@ export class Editor {
     const changed = draft.changes.has(path) || draft.removed.has(path);
     const content = type === "field" ? this.field(row) : type === "part" ? this.part(row) : this.names(row);
     return h(`li.setting.${type}${changed ? ".changed" : ""}`, { key: path },
-      h(type === "part" ? "span" : "label", { for: type !== "part" && id }, h("code", {}, path)),
+      h(type === "part" ? "span" : "label", { for: type !== "part" && id },
+        h("span", {}, labelOf(row)), " ", h("code", {}, path)),
       h("div.controls", {}, content),
       h("div.about", { id: `about-${id}` }, type === "field" && this.about(row),
         type === "names" && note(row.fields.length === 1 ? row.fields[0].doc : `Each has ${namesOf(row.fields)}.`),
@@ -268,13 +268,27 @@ export class Editor {
 }
 
 /**
- * Reports whether all words are in the path or the description of a row, or of a field that it can add.
+ * Reports whether all words are in the label, path or description of a row, or of a field that it can add.
  * @param {Row} row
  * @param {string[]} words
  */
-function matches({ type, path, fields }, words) {
-  const texts = type === "part" ? [""] : fields.map((field) => `${field.path} ${field.doc}`);
-  return texts.some((text) => words.every((word) => `${path} ${text}`.toLowerCase().includes(word)));
+function matches(row, words) {
+  const texts = row.type === "part" ? [""] :
+    row.fields.map((field) => `${field.path} ${field.labels?.join(" ")} ${field.doc}`);
+  return texts.some((text) => hasAll(`${row.path} ${labelOf(row)} ${text}`, words));
+}
+
+/** @type {(text: string, words: string[]) => boolean} */
+const hasAll = (text, words) => words.every((word) => text.toLowerCase().includes(word));
+
+/**
+ * Returns the label of a row, such as "MAC address", "Interface ib0" or "New tag".
+ * @param {Row} row
+ */
+function labelOf({ type, path, fields: [field] }) {
+  const names = path.match(/"(\\.|[^"\\])*"|[^.]+/g) ?? [], at = names.length - 1, noun = field.labels?.[at] ?? "";
+  const label = type === "names" ? `new ${noun}` : field.path.split(".")[at] === "*" ? `${noun} ${names[at]}` : noun;
+  return label.replace(/^./, (letter) => letter.toUpperCase());
 }
 
 /**
@@ -282,7 +296,7 @@ function matches({ type, path, fields }, words) {
  * @param {Api.Input[]} fields
  */
 function namesOf(fields) {
-  const names = fields.filter(({ path }) => !path.endsWith("*")).map(({ path }) => path.split(".").at(-1));
+  const names = fields.filter(({ path }) => !path.endsWith("*")).map(({ labels }) => labels?.at(-1));
   return `the settings ${names.slice(0, 4).join(", ")}${names.length > 4 ? " and more" : ""}`;
 }
 
