@@ -13,6 +13,8 @@ test("the page says that its controller is gone, and goes on from another", asyn
   await visit(trusting, "#/images");
   await visit(trusting, "#/nodes/c0002");
   await visit(wary, "#/operations");
+  assert.deepEqual((await wary.locator("main h2").allInnerTexts()).slice(-3),
+    ["Operations", "Start a rollout", "The whole cluster"]);
   await wary.getByLabel("Target").selectOption("rocky:2");
   await wary.getByLabel("Canaries").fill("c[0003-0004], &rack=r0");
   await wary.getByLabel("promote the image").check();

@@ -17,21 +17,27 @@ export function operationsView({ name, query }) {
   const answer = load("/v1/operations", 30_000);
   const live = unfinishedOperations();
   const all = answer.value?.flatMap((view) => live.find((r) => r.name === view.name) ?? view.description ?? []) ?? [];
-  const shown = name ? all.find((r) => r.name === name) : !query.has("select") && (live[0] ?? all[0]);
+  const shown = name ? all.find((r) => r.name === name) : live[0] ?? all[0];
+  const form = may("configure") && card("Start a rollout", null, rolloutForm(query.get("select") ?? ""));
+  if (form && query.has("select")) return [h("h1.hidden", {}, "Operations"), form]; // the user has pressed "Roll out"
+  const listed = [...live, ...all.filter((r) => !live.includes(r))];
   return [
     h("h1.hidden", {}, "Operations"),
     shown ? operation(shown, query.get("show") === "report") :
       name && answer.value && note(`There is no operation ${name}.`),
-    may("configure") && card("Start a rollout", null, rolloutForm(query.get("select") ?? "")),
+    card("Operations", null,
+      h("div.capped", {}, loaded(answer, () => operationTable("Operations", listed, shown?.name)))),
+    form,
     may("configure") && wholeCluster(),
-    card("Operations", null, loaded(answer, () => operationTable("Operations", all, shown ? shown.name : ""))),
   ];
 }
 
-/** Returns the rollouts and other operations that have not ended, the latest first. */
+/** Returns the rollouts and other operations that have not ended: the latest first, and scheduled ones last. */
 export function unfinishedOperations() {
   const { rollouts = [], operations = [] } = cluster.parts;
-  return [...rollouts, ...operations].sort((a, b) => Date.parse(b.started ?? "") - Date.parse(a.started ?? ""));
+  const waits = (/** @type {Api.Description} */ r) => Number(r.state === "scheduled");
+  return [...rollouts, ...operations].sort((a, b) => waits(a) - waits(b) ||
+    Date.parse(b.started ?? "") - Date.parse(a.started ?? ""));
 }
 
 /**
@@ -57,7 +63,7 @@ export function operationTable(label, all, current) {
 /** @param {{state: string, failed: number}} operationOrWave */
 export function operationBadge({ state, failed }) {
   const done = failed > 0 ? "warn" : "good";
-  return badge({ running: "busy", done, paused: "warn", aborted: "bad" }[state] ?? "muted", state);
+  return badge({ scheduled: "idle", running: "busy", done, paused: "warn", aborted: "bad" }[state] ?? "muted", state);
 }
 
 /**
