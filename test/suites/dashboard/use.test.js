@@ -58,16 +58,22 @@ test("a link works through ssh -L", async (t) => {
 test("an administrator finds the failing node and reads its reason, all as text", async (t) => {
   const page = await logIn(t);
   await page.getByRole("region", { name: "Problems" }).getByText(`mount /scratch: ${markup}`).waitFor();
+  const consoleRequests = [];
+  page.on("request", (request) => request.url().includes("/console?") && consoleRequests.push(request.url()));
   await page.getByRole("link", { name: "1 failing" }).click();
   await card(page, "Selected nodes").getByRole("link", { name: "c0002" }).click();
 
   await page.locator(".problem").getByText(`mount /scratch: ${markup}`).click();
   await page.locator(".problem").getByText("Fix: fix the reported error").waitFor();
   await card(page, "Node").getByText(markup, { exact: true }).waitFor();
-  await card(page, "Console").getByText(`Z [FAILED] ${markup}`).waitFor();
   await card(page, "Events").getByText(markup, { exact: true }).waitFor();
   await card(page, "Settings").getByRole("row", { name: "quiet compute" }).waitFor();
   await card(page, "Boot timeline").getByRole("cell", { name: "verified" }).waitFor();
+  const readings = () => samara("events", "--kind", "console", "-o", "json"), before = await readings();
+  assert.deepEqual(consoleRequests, []);
+  await card(page, "Console").getByText("Read the last lines of c0002").click();
+  await card(page, "Console").getByText(`Z [FAILED] ${markup}`).waitFor();
+  assert.notEqual(await readings(), before);
   await button(page, "Read now").click();
   await card(page, "Sensors").getByText("RPM").first().waitFor();
   assert.equal(await page.locator("#injected").count(), 0);

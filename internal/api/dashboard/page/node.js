@@ -14,7 +14,7 @@ import { replacementCard } from "./replacement.js";
 import { href, selectionHref } from "./route.js";
 import { rackSelection } from "./selection.js";
 import {
-  badge, card, eventTable, facts, imageLink, loaded, note, operationLink, preformatted, stateOf, table, timeOf,
+  badge, card, eventTable, facts, fold, imageLink, loaded, note, operationLink, preformatted, stateOf, table, timeOf,
   warnings,
 } from "./widgets.js";
 
@@ -84,7 +84,8 @@ function overview(name, path, node, query) {
         sensorsCard(name))),
     machineDetails(name),
     card("Console", h("a", { href: href("nodes", name, { tab: "console" }) }, "Open the live console"),
-      consoleLog(path, node.value?.crash)),
+      // Reading a console is recorded as an event, so it takes a click for each node.
+      fold(`Read the last lines of ${name}`, () => consoleLog(path)), crashLog(node.value?.crash)),
     card("Events", h("a", { href: href("history", "", { select: name, kind: "all" }) }, "All events"),
       loaded(events, (page) => eventTable(page.events))),
   ];
@@ -205,19 +206,18 @@ function burnIns({ value }) {
     }, "Its machine has no results yet."));
 }
 
-/**
- * @param {string} path of the node
- * @param {string[] | undefined} crash
- */
-function consoleLog(path, crash) {
+/** @param {string} path of the node */
+function consoleLog(path) {
   // With the id of the session, the events have one entry for all these requests.
   const id = session().value?.id;
   /** @type {Loaded<Api.ConsoleOutput>} */
   const output = id ? load(`${path}/console`, 3000, { lines: 200, session: id }) : {};
-  return [
-    loaded(output, ({ text }) => text ? preformatted("Console", consoleText(text), "console") :
-      note("No controller has logged its serial console.")),
-    crash && h("h3", {}, "Before its last crash"),
-    crash && preformatted("Before its last crash", crash.join("\n"), "console"),
-  ];
+  return loaded(output, ({ text }) => text ? preformatted("Console", consoleText(text), "console") :
+    note("No controller has logged its serial console."));
+}
+
+/** @param {string[] | undefined} lines */
+function crashLog(lines) {
+  const title = "Before its last crash";
+  return lines && [h("h3", {}, title), preformatted(title, lines.join("\n"), "console")];
 }
