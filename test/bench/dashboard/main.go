@@ -1,5 +1,6 @@
 // Command bench-dashboard measures the dashboard of a controller while thousands of simulated nodes reboot in turn: the
-// first paints, the search and the traffic of a page in Chromium, and the processor time that open pages cost.
+// first paints, the search and the traffic of a page in Chromium, and the processor time that open pages cost. Before
+// the reboots, it compares the bytes and the processor time of a visit with those of a cluster of ten nodes.
 //
 // By default one controller serves all nodes, because two cores cannot run three controllers and the nodes at 500
 // changes a second. Compare changes_per_s with -changes: on a saturated machine cpu_cores is too low.
@@ -55,7 +56,7 @@ func main() {
 	harness.Main("bench-dashboard", func(ctx context.Context) error { return run(ctx, o) })
 }
 
-func run(ctx context.Context, o options) (err error) {
+func run(ctx context.Context, o options) error {
 	if o.controllers < 1 || o.controllers >= viewerHost {
 		return fmt.Errorf("-controllers %d: want 1 to %d", o.controllers, viewerHost-1)
 	}
@@ -64,15 +65,25 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	b := bench{options: o}
-	if b.browser, err = browser.Open(ctx, harness.Logf); err != nil {
+	runner, err := browser.Open(ctx, harness.Logf)
+	if err != nil {
 		return err
 	}
+	return withCluster(ctx, o, runner, measureAll)
+}
+
+// withCluster calls do with a new cluster whose nodes are up, and removes it afterwards.
+func withCluster(
+	ctx context.Context, o options, runner *browser.Runner, do func(context.Context, *bench) error,
+) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	b := &bench{options: o, browser: runner}
 	if b.dir, err = os.MkdirTemp("", "dashboard-"); err != nil { // short enough for sockets
 		return err
 	}
 	defer os.RemoveAll(b.dir)
-	network, err := lab.NewNetwork(lab.TestNetworkName("dashboard"), false)
+	network, err := lab.NewNetwork(lab.TestNetworkName(fmt.Sprint("dashboard", o.nodes)), false)
 	if err != nil {
 		return err
 	}
@@ -81,29 +92,40 @@ func run(ctx context.Context, o options) (err error) {
 		return err
 	}
 
-	var running sync.WaitGroup
-	defer running.Wait()
+	defer b.running.Wait()
 	defer cancel()
 	harness.Logf("%d nodes boot", o.nodes)
-	running.Go(func() { b.crowd.Run(ctx) })
+	b.running.Go(func() { b.crowd.Run(ctx) })
 	if err := b.crowd.WaitUp(ctx); err != nil {
 		return err
 	}
+	return do(ctx, b)
+}
+
+// measureAll measures a cluster before and while its nodes reboot, and writes the result.
+func measureAll(ctx context.Context, b *bench) error {
+	visits, err := b.compareVisits(ctx)
+	if err != nil {
+		return err
+	}
+	harness.Logf("first visit %.0f kB, second %.1f kB, main thread ratio %.2f",
+		visits.FirstVisit, visits.SecondVisit, visits.MainThread)
 	quiet, err := b.measureDelays(ctx)
 	if err != nil {
 		return err
 	}
 	harness.Logf("they begin to reboot in turn")
-	running.Go(func() { b.crowd.Churn(ctx, o.changes) })
-	if err := retry.Sleep(ctx, o.pace); err != nil { // until nodes are in all phases
+	b.running.Go(func() { b.crowd.Churn(ctx, b.changes) })
+	if err := retry.Sleep(ctx, b.pace); err != nil { // until nodes are in all phases
 		return err
 	}
 	r, err := b.measure(ctx)
 	if err != nil {
 		return err
 	}
+	r.comparison = visits
 	r.QuietPaint, r.QuietTablePaint, r.QuietSearch = quiet.FirstPaint, quiet.TablePaint, quiet.Search
-	text, err := harness.WriteJSON(filepath.Join(o.out, "bench-dashboard.json"), r)
+	text, err := harness.WriteJSON(filepath.Join(b.out, "bench-dashboard.json"), r)
 	fmt.Printf("%s", text)
 	return err
 }
@@ -116,6 +138,7 @@ type bench struct {
 	controller *lab.Controller
 	viewer     *lab.Host
 	crowd      *crowd.Crowd
+	running    sync.WaitGroup // what drives the crowd
 }
 
 // form starts the controllers, and adds an image and the nodes. One node in 500 fails, so that the page has problems.

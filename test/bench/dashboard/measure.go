@@ -30,6 +30,7 @@ const pages = 10 // whose processor time is measured
 type result struct {
 	Nodes       int `json:"nodes"`
 	Controllers int `json:"controllers"`
+	comparison
 
 	Changes    float64 `json:"changes_per_s"`       // achieved while Bytes were measured
 	Bytes      float64 `json:"bytes_per_s"`         // of one open page, after its first paint
@@ -37,7 +38,7 @@ type result struct {
 	FirstPaint float64 `json:"first_paint_s"`       // the median of FirstPaints
 	QuietPaint float64 `json:"quiet_first_paint_s"` // the same before the nodes began to reboot
 	TablePaint float64 `json:"table_paint_s"`       // the median of TablePaints
-	Search     float64 `json:"search_ms"`           // the median of Searches
+	Search     float64 `json:"search_ms"`           // the median of Searches, after all views have loaded
 	CPU        float64 `json:"cpu_cores"`           // the mean of WithPages less that of WithoutPages
 
 	QuietTablePaint float64 `json:"quiet_table_paint_s"` // TablePaint before the nodes began to reboot
@@ -126,10 +127,6 @@ func (b *bench) sample(do func() error) (sample, error) {
 // runChromium sets the figures of r that page.js measures: of some rounds of first paints and searches, and of a page
 // that stays open.
 func (b *bench) runChromium(ctx context.Context, rounds int, open time.Duration, r *result) error {
-	link, err := b.controller.Run(ctx, "dashboard")
-	if err != nil {
-		return err
-	}
 	searches := map[string]string{} // the node that each text finds
 	for round := range rounds {
 		node := round * b.nodes / rounds &^ 1 // only nodes with an odd index fail, and report no parts
@@ -139,16 +136,19 @@ func (b *bench) runChromium(ctx context.Context, rounds int, open time.Duration,
 	if err != nil {
 		return err
 	}
-	figures := filepath.Join(b.dir, "page.json")
-	env := []string{
-		"LINK=" + strings.TrimSpace(link),
-		"INTERFACE=" + lab.Port,
-		"FIGURES=" + figures,
-		fmt.Sprint("ROUNDS=", rounds),
-		"SEARCHES=" + string(encoded),
-		fmt.Sprint("SECONDS_OPEN=", open.Seconds()),
+	return b.runScript(ctx, "page.js", r,
+		fmt.Sprint("ROUNDS=", rounds), "SEARCHES="+string(encoded), fmt.Sprint("SECONDS_OPEN=", open.Seconds()))
+}
+
+// runScript runs a script on the viewer's host with a link that logs it in, and decodes the figures that it writes.
+func (b *bench) runScript(ctx context.Context, name string, into any, env ...string) error {
+	link, err := b.controller.Run(ctx, "dashboard")
+	if err != nil {
+		return err
 	}
-	script := lab.RepositoryPath("test/bench/dashboard/page.js")
+	figures := filepath.Join(b.dir, "figures.json")
+	env = append(env, "LINK="+strings.TrimSpace(link), "INTERFACE="+lab.Port, "FIGURES="+figures)
+	script := lab.RepositoryPath("test/bench/dashboard/" + name)
 	if err := b.browser.Run(ctx, b.viewer.Namespace, env, os.Stderr, script); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (b *bench) runChromium(ctx context.Context, rounds int, open time.Duration,
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(text, r)
+	return json.Unmarshal(text, into)
 }
 
 // poll returns the bytes that one list of all nodes takes on an open connection.

@@ -1,22 +1,27 @@
 // Measures the first paints, the search and the traffic of the dashboard in Chromium. measure.go sets the environment,
 // and has the meaning of the figures.
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { setPriority } from "node:os";
 import { setTimeout } from "node:timers/promises";
 import { launch } from "../../lab/browser/launch.js";
+import { loadedViews, traffic, viewport } from "./common.js";
 
-const { LINK, INTERFACE, FIGURES, ROUNDS, SECONDS_OPEN, SEARCHES } = process.env;
+const { LINK, FIGURES, ROUNDS, SECONDS_OPEN, SEARCHES } = process.env;
 
 // A real browser has a machine of its own. This one at least does not queue behind thousands of simulated nodes.
 setPriority(-15);
 const browser = await launch();
 
-/** Opens a URL with an empty cache and no connections. Returns the page and the seconds until it has set a mark. */
+/**
+ * Opens a URL with an empty cache and no connections, and waits until all views have loaded. Returns the page and the
+ * seconds until it has set a mark.
+ */
 async function open(url, storageState, mark = "grid-painted") {
-  const page = await browser.newPage({ storageState, ignoreHTTPSErrors: true, viewport: { width: 1440, height: 900 } });
+  const page = await browser.newPage({ storageState, ignoreHTTPSErrors: true, viewport });
   page.on("pageerror", (error) => {
     throw error;
   });
+  const views = loadedViews(page);
   await page.goto(url, { waitUntil: "commit" });
   const painted = (name) =>
     new Promise((resolve) => {
@@ -28,6 +33,7 @@ async function open(url, storageState, mark = "grid-painted") {
   if (seconds === null) {
     throw new Error(`no mark ${mark} after three minutes; the page says: ${await page.innerText("body")}`);
   }
+  await views;
   return { page, seconds };
 }
 
@@ -44,12 +50,6 @@ function search([text, node]) {
     box.value = text;
     box.dispatchEvent(new Event("input"));
   });
-}
-
-/** Returns the bytes that this host has sent and received. */
-function traffic() {
-  const count = (name) => Number(readFileSync(`/sys/class/net/${INTERFACE}/statistics/${name}`, "utf8"));
-  return count("rx_bytes") + count("tx_bytes");
 }
 
 let { page } = await open(LINK);
@@ -73,7 +73,6 @@ for (let round = 0; round < Number(ROUNDS); round++) {
   figures.table_paints_s.push(opened.seconds);
 }
 
-await page.evaluate(() => import("/views.js")); // which the page loads once, soon after its first paint
 page.on("request", (request) => figures.other_requests.push(new URL(request.url()).pathname));
 const [before, began] = [traffic(), performance.now()];
 await setTimeout(SECONDS_OPEN * 1000);
