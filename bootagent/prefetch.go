@@ -62,10 +62,22 @@ type prefetchJob struct {
 	failure  string // of the last attempt; "" during one
 	stall    string // why the download makes no progress, if it knows
 
+	// The bytes that were received, which outlast a pause: by download, and by the downloads before it.
+	received, earlier seeder.Progress
+
 	work     int64     // bytes that download had received or checked at the last report
 	workedAt time.Time // when they last grew
 
 	maxRequest int64 // is taken from the order that had the torrent
+}
+
+// allReceived returns the bytes that the job has received from each source.
+func (j *prefetchJob) allReceived() seeder.Progress {
+	return seeder.Progress{
+		FromOrigin: j.earlier.FromOrigin + j.received.FromOrigin,
+		FromPeers:  j.earlier.FromPeers + j.received.FromPeers,
+		FromHTTPS:  j.earlier.FromHTTPS + j.received.FromHTTPS,
+	}
 }
 
 // locked calls f with the lock held.
@@ -118,12 +130,14 @@ func (p *prefetch) report(pause pauseState, now time.Time) fleet.PrefetchReport 
 	if j.download != nil {
 		progress, inSwarm := j.download.Progress()
 		if inSwarm {
-			r.Swarm, j.have = swarmReport(j.root.Digest, progress), progress.Have
+			r.Swarm, j.have, j.received = swarmReport(j.root.Digest, progress), progress.Have, progress
 		}
 		if work := progress.Have + j.download.Checked(); work > j.work {
 			j.work, j.workedAt = work, now
 		}
 	}
+	all := j.allReceived()
+	r.Swarm.FromOrigin, r.Swarm.FromPeers, r.Swarm.FromHTTPS = all.FromOrigin, all.FromPeers, all.FromHTTPS
 	r.Image, r.WantTorrent = j.ref, j.torrent == nil && !j.complete
 	r.Swarm.Have, r.Swarm.Complete, r.Swarm.Paused, r.Swarm.Ended = j.have, j.complete, pause.reason, pause.ended
 	switch {
@@ -286,7 +300,7 @@ func (p *prefetch) newDownload(j *prefetchJob, torrent []byte, place prefetchPla
 // joinSwarm downloads the image of a job, and seeds it until ctx ends. It returns why it has left the swarm.
 func (p *prefetch) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Download, file seeder.File) error {
 	client, _ := p.image.current()
-	p.locked(func() { j.download, j.stall = d, "" })
+	p.locked(func() { j.download, j.stall, j.earlier, j.received = d, "", j.allReceived(), seeder.Progress{} })
 	defer p.timeline.Notify()
 	defer p.locked(func() { j.download, j.complete, j.stall = nil, false, "" })
 	if _, err := d.Run(ctx, client, file); err != nil {

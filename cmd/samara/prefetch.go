@@ -136,7 +136,7 @@ func prefetchProgress(groups []rollout.PrefetchGroup) (p api.Progress) {
 		default:
 			continue
 		}
-		all, p.Done, p.Total = all+len(g.Nodes), p.Done+g.Have, p.Total+g.Size
+		all, p.Done, p.Total = all+len(g.Nodes), p.Done+g.Fetched, p.Total+g.ToFetch()
 	}
 	p.Note = fmt.Sprintf("%d of %s complete", complete, count(all, "node"))
 	return p

@@ -28,7 +28,7 @@ func (m *fakeController) withPrefetchers(latest map[string]fleet.Boot) map[strin
 		case b.Prefetch.Image.IsZero():
 		case name == "p1":
 			m.prefetched = min(m.prefetched+5e5, 1e6)
-			b.Prefetch.Swarm = fleet.SwarmReport{Have: m.prefetched, Complete: m.prefetched == 1e6}
+			b.Prefetch.Swarm = fleet.SwarmReport{Have: m.prefetched, FromPeers: m.prefetched, Complete: m.prefetched == 1e6}
 		default:
 			b.Prefetch.Failure = "too little RAM is free"
 		}

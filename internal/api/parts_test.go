@@ -34,6 +34,7 @@ type parts struct {
 	Controllers   func() []ControllerView
 	Authority     func(fleet.Cluster) (*identity.Authority, error)
 	NewKeys       func(fleet.Cluster) (fleet.RotateKeys, error)
+	OnSent        func(fleet.Digest, int64)
 	OpenRoot      func(fleet.Digest) (replication.BlobReader, error)
 	PieceSums     func(fleet.Digest, piecesum.Algorithm) []byte
 	RootSums      func(fleet.Digest) []byte
@@ -58,6 +59,7 @@ func newParts(m *memory) parts {
 		memory:      m,
 		Inventory:   inventory.NewStore(m.State, time.Now),
 		Controllers: m.List,
+		OnSent:      func(fleet.Digest, int64) {},
 		OpenRoot:    (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot,
 		PieceSums:   sumsOfAll,
 		RootSums:    func(d fleet.Digest) []byte { return d[:] },
@@ -98,7 +100,7 @@ func (p parts) newServer() *testServer {
 		view:     view,
 		changer:  changer,
 		status:   StatusHandler{View: view, Swarms: m, Controllers: list, Own: m.Status},
-		ranges:   &RangeHandler{OpenRoot: p.OpenRoot, Logger: p.Logger},
+		ranges:   &RangeHandler{OpenRoot: p.OpenRoot, OnSent: p.OnSent, Logger: p.Logger},
 		overview: &OverviewHandler{Store: store, View: view, Inventory: p.Inventory, Swarms: m, Controllers: list},
 		watch:    &WatchHandler{Store: store},
 	}

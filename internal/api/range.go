@@ -26,6 +26,7 @@ var agentBlob = RawEndpoint[Stream]{route: "GET " + fleet.AgentBlobPath + "{dige
 // A RangeHandler sends ranges of images to nodes that get nothing from the swarm.
 type RangeHandler struct {
 	OpenRoot func(fleet.Digest) (replication.BlobReader, error) // see ImageHandler
+	OnSent   func(root fleet.Digest, bytes int64)               // counts what was sent to a node
 	Logger   *slog.Logger
 
 	ranges ranges
@@ -132,12 +133,14 @@ func (h *RangeHandler) sendRange(w http.ResponseWriter, r *Request) error {
 		w.Header().Set("Content-Range", "bytes */"+strconv.FormatInt(size, 10))
 		return fmt.Errorf("%w: byte %d of %d", fleet.ErrRange, first, size)
 	}
-	return h.copyRange(w, r, io.NewSectionReader(root, first, min(length, size-first)), first, size)
+	return h.copyRange(w, r, digest, io.NewSectionReader(root, first, min(length, size-first)), first, size)
 }
 
 // copyRange sends part, which begins at first in a root of that size. Once the first byte is sent, an error can only end
 // the connection: the node sees fewer bytes than Content-Length says.
-func (h *RangeHandler) copyRange(w http.ResponseWriter, r *Request, part *io.SectionReader, first, size int64) error {
+func (h *RangeHandler) copyRange(
+	w http.ResponseWriter, r *Request, root fleet.Digest, part *io.SectionReader, first, size int64,
+) error {
 	deadline := http.NewResponseController(w)
 	buf := make([]byte, min(rangeChunk, part.Size()))
 	for sent := int64(0); sent < part.Size(); {
@@ -163,6 +166,9 @@ func (h *RangeHandler) copyRange(w http.ResponseWriter, r *Request, part *io.Sec
 		wrote, err := io.Copy(w, &net.Buffers{buf[:n-1], buf[n-1 : n]})
 		sent += wrote
 		h.ranges.bytes.Add(wrote)
+		if !r.FromController() {
+			h.OnSent(root, wrote)
+		}
 		if err != nil {
 			return nil // the node went away, or takes less than it must
 		}

@@ -111,6 +111,18 @@ func TestNodesGetRangesOfRoots(t *testing.T) {
 	r.roots.open.Wait()
 }
 
+func TestRangesCountForTheirRoot(t *testing.T) {
+	roots, sent := &rootStore{digest: fleet.Digest{1}, bytes: make([]byte, 5000)}, make(chan string, 1)
+	r := &ranger{newRig(t, func(c *parts) {
+		c.OpenRoot = roots.OpenRoot
+		c.OnSent = func(root fleet.Digest, bytes int64) { sent <- fmt.Sprint(root, bytes) }
+	}), t, roots}
+	r.get(r.node("n1"), roots.digest.String(), "bytes=4000-9999")
+	if got, want := <-sent, fmt.Sprint(roots.digest, 1000); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestRangesThatAreRefused(t *testing.T) {
 	r := newRanger(t)
 	node, root := r.node("n1"), r.roots.digest.String()

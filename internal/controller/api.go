@@ -40,7 +40,7 @@ func (s *services) openHandlers() []api.Handler {
 		OverlayContent: s.overlays.Content,
 	}
 	status := api.StatusHandler{View: view, Swarms: s.swarms, Controllers: list, Own: s.health.Status}
-	ranges := &api.RangeHandler{OpenRoot: s.blobs.OpenRoot, Logger: s.Logger}
+	ranges := &api.RangeHandler{OpenRoot: s.blobs.OpenRoot, OnSent: s.blobs.CountRange, Logger: s.Logger}
 	s.metrics = &api.MetricsHandler{
 		Store:      store,
 		View:       view,

@@ -212,10 +212,11 @@ func TestARolloutShowsHowFarItsNodesAreWithTheImage(t *testing.T) {
 			plan rollout prefetch=true => [c1] planned in the cache
 			rollout c[1-2] prefetch=true
 				=> [c1] fetching * | [c2] unable its agent is of an earlier release* | awaited c1
-			c2 prefetch store=cache, prefetch swarm.have=1, rollout c2 c1 prefetch=true
+			c2 prefetch store=cache, prefetch swarm.have=1 swarm.from_peers=1, rollout c2 c1 prefetch=true
 				=> [c1 c2] fetching in the cache, 50% | awaited c2
 		prefetch store=cache image=debian:2, rollout prefetch=true:
 			at booted => [c1] fetching in the cache, 0% | awaited c1
+			prefetch swarm.have=1 => [c1] fetching in the cache, 0% | awaited c1
 			prefetch swarm.paused=jobs => [c1] fetching in the cache, 0%, paused: jobs | awaited c1
 			prefetch swarm.paused=jobs swarm.complete => [c1] complete in the cache
 			prefetch stalled failure=slow => [c1] stalled in the cache, 0%, slow

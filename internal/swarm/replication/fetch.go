@@ -34,13 +34,17 @@ func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progres
 	all, before := plainBlobs(r.Blobs), m.Store.State().Revision()
 	release := m.pins.hold(all...)
 	defer release()
-	total, complete := sizeOf(r.Blobs), int64(0) // bytes of all blobs, and of those that are complete
-	have := func(n int64) { progress(Progress{Step: stepReplicate, Done: complete + n, Total: total}) }
+	// Progress leaves out what this controller has already, so its total shrinks as such bytes are found.
+	done, rest := int64(0), sizeOf(r.Blobs) // bytes fetched for complete blobs, and the size of the other blobs
 	var fetched []fleet.Blob
-	for rest := r.Blobs; len(rest) > 0; {
-		some := rest[:together(rest)]
-		rest = rest[len(some):]
-		added, err := m.pullTogether(ctx, r.From, some, have)
+	for todo := r.Blobs; len(todo) > 0; {
+		some := todo[:together(todo)]
+		todo = todo[len(some):]
+		var reused int64
+		added, err := m.pullTogether(ctx, r.From, some, func(p seeder.Progress) {
+			reused = p.FromFile
+			progress(Progress{Step: stepReplicate, Done: done + p.Have - reused, Total: done + rest - reused})
+		})
 		fetched = append(fetched, added...)
 		if err == nil && some[0].IsRoot() {
 			err = m.origin.seed(some[0].Digest, some[0].Torrent)
@@ -50,10 +54,11 @@ func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progres
 			m.discard(fetched...)
 			return err
 		}
-		for _, b := range some {
-			complete += b.Size
-			have(0)
+		for _, b := range added {
+			done += b.Size
 		}
+		done, rest = done-reused, rest-sizeOf(some)
+		progress(Progress{Step: stepReplicate, Done: done, Total: done + rest})
 	}
 	m.pins.holdUntil(time.Now().Add(pinReplicated), before, all...)
 	m.pins.endPublished(m.Store.State()) // a slow controller finishes after the import
@@ -70,10 +75,10 @@ func together(blobs []ImageBlob) int {
 
 // pullTogether makes sure that this controller holds blobs whole, and returns those that had to be fetched.
 func (m *Manager) pullTogether(
-	ctx context.Context, from string, blobs []ImageBlob, have func(int64),
+	ctx context.Context, from string, blobs []ImageBlob, report rootProgress,
 ) (fetched []fleet.Blob, err error) {
 	fetched, err = writeEach(ctx, blobs, func(ctx context.Context, b ImageBlob) (bool, error) {
-		return m.pull(ctx, from, b, have)
+		return m.pull(ctx, from, b, report)
 	})
 	if len(fetched) > 0 {
 		m.written(fetched...)
@@ -121,7 +126,7 @@ func checkPull(r PullRequest) error {
 }
 
 // pull makes sure that this controller holds b whole, and reports whether it had to be fetched.
-func (m *Manager) pull(ctx context.Context, from string, b ImageBlob, have func(int64)) (fetched bool, err error) {
+func (m *Manager) pull(ctx context.Context, from string, b ImageBlob, report rootProgress) (fetched bool, err error) {
 	release, err := m.lockFetch(ctx, b.Digest)
 	if err != nil {
 		return false, err
@@ -135,7 +140,7 @@ func (m *Manager) pull(ctx context.Context, from string, b ImageBlob, have func(
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, blob.ErrCorrupt):
 		return false, err
 	}
-	if err := m.fetch(ctx, b, func() []Peer { return preferPeer(m.Peers(), from) }, have); err != nil {
+	if err := m.fetch(ctx, b, func() []Peer { return preferPeer(m.Peers(), from) }, report); err != nil {
 		return false, err
 	}
 	return true, nil
@@ -193,11 +198,11 @@ func (m *Manager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan struc
 }
 
 // fetch fetches a blob: a root from the swarm, any other from the first peer that has it. It compares every blob with
-// its digest, or a root with its piece sums. It calls have with the number of verified bytes of a root. The caller has
+// its digest, or a root with its piece sums. It calls report with the progress of a root. The caller has
 // locked the fetch.
-func (m *Manager) fetch(ctx context.Context, b ImageBlob, peers func() []Peer, have func(int64)) error {
+func (m *Manager) fetch(ctx context.Context, b ImageBlob, peers func() []Peer, report rootProgress) error {
 	if b.IsRoot() {
-		return m.fetchRoot(ctx, b, peers, have)
+		return m.fetchRoot(ctx, b, peers, report)
 	}
 	from := peers()
 	if len(from) == 0 {

@@ -23,9 +23,12 @@ const (
 	peersInterval = 2 * time.Second        // between updates of its peers: it forgets those that refused
 )
 
+// A rootProgress receives the progress of a root that is being fetched.
+type rootProgress func(seeder.Progress)
+
 // fetchRoot fetches a root from the swarm: from peers and from nodes that hold it. What another root of this controller
 // has of it is not fetched. This controller must hold its torrent.
-func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []Peer, have func(int64)) error {
+func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []Peer, report rootProgress) error {
 	ctx, stop := m.Blobs.WithReserve(ctx)
 	defer stop()
 	info, err := m.Blobs.ReadSmall(root.Torrent)
@@ -49,7 +52,7 @@ func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []
 	}
 	defer func() { _ = f.Close() }() // its adoption has synced it
 
-	w := downloadWatch{m: m, root: root.Digest, peers: peers, have: have, needsPeers: make(chan struct{}, 1)}
+	w := downloadWatch{m: m, root: root.Digest, peers: peers, report: report, needsPeers: make(chan struct{}, 1)}
 	c := download.Config{
 		Blob:         root.Blob,
 		Torrent:      info,
@@ -92,7 +95,7 @@ type downloadWatch struct {
 	m          *Manager
 	root       fleet.Digest
 	peers      func() []Peer
-	have       func(int64)
+	report     rootProgress
 	needsPeers chan struct{}
 }
 
@@ -104,6 +107,8 @@ func (w downloadWatch) run(ctx context.Context, d *download.Download, f seeder.F
 	_, err := d.Run(ctx, w.m.Swarm, f)
 	cancel(nil)
 	watching.Wait()
+	last, _ := d.Progress()
+	w.report(last)
 	return err
 }
 
@@ -125,7 +130,7 @@ func (w downloadWatch) watch(ctx context.Context, d *download.Download) error {
 		p, _ := d.Progress()
 		if now := p.Have + d.Checked(); now != work {
 			work, moved = now, time.Now()
-			w.have(p.Have)
+			w.report(p)
 		}
 		if time.Since(updated) >= peersInterval {
 			controllers, nodes, updated = swarmAddresses(w.peers()), w.m.Nodes(w.root), time.Now()

@@ -33,6 +33,7 @@ type origin struct {
 	seeded    map[fleet.Digest]*seededRoot   // by root
 	failed    map[fleet.Digest]error         // by root: why it is not seeded
 	past      map[fleet.Digest]uploadedBytes // by root: before it was last opened
+	overHTTPS map[fleet.Digest]int64         // by root: bytes sent to nodes outside the swarm
 	withdrawn uploadedBytes                  // of roots that were withdrawn
 }
 
@@ -56,7 +57,7 @@ type seededRoot struct {
 }
 
 func newOrigin(c Config) *origin {
-	return &origin{Config: c, lacksSums: make(chan struct{}, 1),
+	return &origin{Config: c, lacksSums: make(chan struct{}, 1), overHTTPS: map[fleet.Digest]int64{},
 		past: map[fleet.Digest]uploadedBytes{}, torrents: map[fleet.Digest]fleet.Blob{}, seeded: map[fleet.Digest]*seededRoot{}, failed: map[fleet.Digest]error{}}
 }
 
@@ -136,6 +137,7 @@ func (o *origin) withdraw(root fleet.Digest) {
 	o.close(root)
 	o.withdrawn = o.withdrawn.add(o.past[root])
 	delete(o.past, root)
+	delete(o.overHTTPS, root)
 	delete(o.torrents, root)
 	delete(o.failed, root)
 }
@@ -251,6 +253,13 @@ func (o *origin) failures() map[fleet.Digest]error {
 	return maps.Clone(o.failed)
 }
 
+// CountRange adds bytes that a node got by HTTPS to those that Seeds reports for a root.
+func (m *Manager) CountRange(root fleet.Digest, bytes int64) {
+	m.origin.mu.Lock()
+	defer m.origin.mu.Unlock()
+	m.origin.overHTTPS[root] += bytes
+}
+
 // Seeds returns the seeded roots for heartbeats, ordered, at most MaxSeededRoots.
 func (m *Manager) Seeds() []SeededRoot {
 	o := m.origin
@@ -260,6 +269,7 @@ func (m *Manager) Seeds() []SeededRoot {
 	for root, s := range o.seeded {
 		now, _ := o.Server.Stats(s.hash)
 		all := o.past[root].add(uploadedIn(now))
+		all.nodes += o.overHTTPS[root]
 		list = append(list, SeededRoot{Root: root, Peers: now.Peers, Sent: all.nodes, Copied: all.controllers, Rate: now.Rate, Unsent: now.Unsent})
 	}
 	slices.SortFunc(list, func(a, b SeededRoot) int { return slices.Compare(a.Root[:], b.Root[:]) })

@@ -150,6 +150,11 @@ func TestWhatWasSentIsCountedWhenSeedingResumes(t *testing.T) {
 	if got := b.Origins(v.Root.Digest); got[0].Copied != v.Root.Size || got[0].Sent != v.Root.Size {
 		t.Errorf("once the other has heard: %+v", got)
 	}
+	a.CountRange(v.Root.Digest, 1000)
+	s.listen()
+	if got := b.Origins(v.Root.Digest); got[0].Copied != v.Root.Size || got[0].Sent != v.Root.Size+1000 {
+		t.Errorf("after a range by HTTPS: %+v", got)
+	}
 	a.origin.withdraw(v.Root.Digest)
 	if got := a.Seeding(); got.CopiedBytes != v.Root.Size || got.OriginBytes != v.Root.Size || got.Torrents != 0 {
 		t.Errorf("after the end: %+v", got)

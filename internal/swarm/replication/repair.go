@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/seeder"
 )
 
 // repairBackoff is the delay between attempts to fetch a blob.
@@ -220,7 +221,7 @@ func (m *Manager) repairBlob(ctx context.Context, b ImageBlob) {
 		m.repairFailed(b, nil) // there is nobody to ask
 		return
 	}
-	err := m.fetch(attempt, b, peers, func(int64) {})
+	err := m.fetch(attempt, b, peers, func(seeder.Progress) {})
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:

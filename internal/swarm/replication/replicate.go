@@ -68,9 +68,10 @@ type replication struct {
 
 // A replica is the progress of one controller.
 type replica struct {
-	have  int64
-	ended bool
-	err   error
+	have   int64 // bytes that it has fetched or reused
+	reused int64 // bytes that it had already
+	ended  bool
+	err    error
 }
 
 // majority returns how many of n controllers must hold an image version before it is published.
@@ -172,10 +173,14 @@ func (r *replication) pull(ctx context.Context, p Peer) {
 	var err error
 	var done int64 // bytes of the requests before
 	for some := range slices.Chunk(r.request.Blobs, maxPullBlobs) {
+		reusedBefore := c.reused // only this goroutine writes it
 		err = pullWithRetry(ctx, p, PullRequest{From: r.request.From, Blobs: some}, func(now Progress) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			c.have = done + now.Done
+			if now.Step != "" { // a heartbeat before the first progress has no total
+				reused := sizeOf(some) - now.Total
+				c.have, c.reused = done+now.Done+reused, reusedBefore+reused
+			}
 		})
 		if err != nil {
 			break
@@ -204,14 +209,14 @@ func (r *replication) wait(ctx, background context.Context, ended <-chan struct{
 	defer tick.Stop()
 	need := majority(len(r.cluster.Controllers))
 	var enough, moved time.Time // when a majority held the blobs, when the last byte arrived
-	for done := int64(-1); ; {
+	for left := int64(-1); ; {
 		holders, fetching, now := r.progress()
 		if len(r.copies) > 0 {
 			progress(now)
 		}
 		at := time.Now()
-		if now.Done != done {
-			done, moved = now.Done, at
+		if now.Total-now.Done != left {
+			left, moved = now.Total-now.Done, at
 		}
 		switch {
 		case len(holders) < need && fetching == 0:
@@ -249,10 +254,10 @@ func (r *replication) progress() (holders []string, fetching int, p Progress) {
 		case copied == nil:
 		case !copied.ended:
 			fetching++
-			p.Done += copied.have
+			p.Done, p.Total = p.Done+copied.have-copied.reused, p.Total-copied.reused
 		case copied.err == nil:
 			holders = append(holders, c.ID)
-			p.Done += size
+			p.Done, p.Total = p.Done+size-copied.reused, p.Total-copied.reused
 		}
 	}
 	p.Note = fmt.Sprintf("%d of %d controllers hold it", len(holders), len(r.cluster.Controllers))

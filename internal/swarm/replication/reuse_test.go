@@ -99,7 +99,19 @@ func TestAControllerFetchesOnlyWhatItsOtherRootsLack(t *testing.T) {
 			}
 			next := a.indexed(t, "abXcdefghi")
 			c.given(t, a, b, roots[0])
-			must(t, b.Manager.Pull(t.Context(), asked(next), ignore))
+			want := c.pieces * testPiece
+			for _, other := range asked(next).Blobs {
+				if !other.IsRoot() && !b.blobs.Has(other.Digest) {
+					want += other.Size
+				}
+			}
+			var last Progress
+			_, stop, err := a.replicate(t.Context(), asked(next).Blobs, func(p Progress) { last = p })
+			must(t, err)
+			defer stop()
+			if last.Done != want || last.Total != want {
+				t.Errorf("the progress ends at %d of %d bytes, want %d", last.Done, last.Total, want)
+			}
 			b.mustHold(t, next)
 			eventually(t, "the peer to count what it sent", func() bool { return a.Seeding().CopiedBytes >= c.pieces*testPiece })
 			if got := a.Seeding().CopiedBytes; got != c.pieces*testPiece {
