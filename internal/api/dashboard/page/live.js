@@ -27,7 +27,7 @@ export class Cluster {
   /** @param {Api.OverviewLine} line */
   apply({ cells, ...parts }) {
     Object.assign(this.parts, parts);
-    if (parts.racks) {
+    if (parts.racks && this.cells.size > 0) {
       const names = new Set(parts.racks.flatMap((rack) => rack.nodes ?? []));
       this.cells = new Map([...this.cells].filter(([name]) => names.has(name)));
     }
@@ -55,9 +55,10 @@ export class Cluster {
   count(property) {
     /** @type {Map<K, number>} */
     const counts = new Map();
-    for (const cell of this.cells.values()) {
-      if (!cell.excluded) counts.set(property(cell), (counts.get(property(cell)) ?? 0) + 1);
-    }
+    this.cells.forEach((cell) => {
+      const key = property(cell);
+      if (!cell.excluded) counts.set(key, (counts.get(key) ?? 0) + 1);
+    });
     return counts;
   }
 }

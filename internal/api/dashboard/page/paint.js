@@ -51,12 +51,14 @@ export function paint(canvas, layout, width, selected) {
   const urgent = [];
   for (const block of blocks) {
     paintRack(brush, block, layout);
+    let penColour = ""; // setting it is slow, and neighbours mostly share it
     block.nodes.forEach((name, i) => {
       const cell = cluster.cells.get(name);
       if (!cell) return;
-      const look = lookOf(cell), colour = colours.get(look.tone), box = face(block.spots[i], pitch);
+      const look = lookOf(cell), colour = colours.get(look.tone) ?? "", box = face(block.spots[i], pitch);
       const excluded = selected ? !selected.has(name) : cell.excluded;
-      Object.assign(pen, { fillStyle: colour, globalAlpha: excluded ? 0.15 : 1 });
+      if (colour !== penColour) pen.fillStyle = penColour = colour;
+      pen.globalAlpha = excluded ? 0.15 : 1;
       let symbol = { x: box.x, y: box.y, size: box.width };
       if (block.spots[i].place) symbol = paintServer(brush, box, name, look.urgent);
       else if (pitch >= tilePitch) symbol = paintTile(brush, box, name, labelOf(cell));
@@ -100,7 +102,7 @@ function paintRack({ pen, font, colours }, { name, x, y, width, units }, { pitch
   const indent = units && scaleWidth;
   Object.assign(pen, { font: `11px ${font}`, textAlign: "left", fillStyle: colours.get("muted"), globalAlpha: 1 });
   write(pen, name, x + indent, y - labelHeight / 4, width - indent + gap - 3);
-  Object.assign(pen, { font: `9px ${font}`, textAlign: "right" });
+  if (units > 0) Object.assign(pen, { font: `9px ${font}`, textAlign: "right" });
   for (let unit = 1; unit <= units; unit++) {
     const top = y + (units - unit) * pitch;
     pen.fillStyle = colours.get("well") ?? "";
@@ -162,6 +164,7 @@ function paintTile({ pen, font, colours }, { x, y, width: size }, name, state) {
  * @param {Square} square
  */
 function stamp(pen, shape, { x, y, size }) {
+  if (shape === looks.ready.shape) return pen.fillRect(x, y, size, size); // most nodes, and much faster than a path
   pen.save();
   pen.transform(size / 10, 0, 0, size / 10, x, y);
   pen.fill(/** @type {Path2D} */ (shapes.get(shape)), "evenodd");
