@@ -201,6 +201,16 @@ func TestAPrefetchWaitsWhileSeedingIsPausedAndReportsTheStall(t *testing.T) {
 	l.await(isComplete)
 }
 
+func TestAPausedPrefetchReportsWhatAllItsDownloadsHaveReceived(t *testing.T) {
+	p := prefetch{job: &prefetchJob{
+		earlier:  seeder.Progress{FromPeers: 5, FromHTTPS: 1},
+		received: seeder.Progress{FromPeers: 2, FromOrigin: 3},
+	}}
+	if s := p.report(pauseState{}, time.Now()).Swarm; s.FromPeers != 7 || s.FromOrigin != 3 || s.FromHTTPS != 1 {
+		t.Errorf("got %+v, want 7 bytes from peers, 3 from the origin and 1 by HTTPS", s)
+	}
+}
+
 // withCache returns what makes the node of a lab run from a cache of that size.
 func withCache(size int64) func(*prefetchLab) {
 	return func(l *prefetchLab) {

@@ -136,7 +136,8 @@ func prefetchProgress(groups []rollout.PrefetchGroup) (p api.Progress) {
 		default:
 			continue
 		}
-		all, p.Done, p.Total = all+len(g.Nodes), p.Done+g.Fetched, p.Total+g.ToFetch()
+		done, total := g.Progress()
+		all, p.Done, p.Total = all+len(g.Nodes), p.Done+done, p.Total+total
 	}
 	p.Note = fmt.Sprintf("%d of %s complete", complete, count(all, "node"))
 	return p

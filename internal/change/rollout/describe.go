@@ -365,8 +365,8 @@ func (g PrefetchGroup) Detail() string {
 			fleet.PrefetchToCache: "in the cache", fleet.PrefetchToRAM: "in RAM",
 		}[g.Store])
 	}
-	if (g.State == PrefetchFetching || g.State == PrefetchStalled) && g.ToFetch() > 0 {
-		details = append(details, fmt.Sprintf("%d%%", g.Fetched*100/g.ToFetch()))
+	if done, total := g.Progress(); (g.State == PrefetchFetching || g.State == PrefetchStalled) && total > 0 {
+		details = append(details, fmt.Sprintf("%d%%", done*100/total))
 	}
 	if g.Reason != "" {
 		details = append(details, g.Reason)

@@ -193,6 +193,7 @@ func TestAPrefetchSaysWhereTheImageIsAndHowMuchOfIt(t *testing.T) {
 		ask store=ram have_bytes=20 size_bytes=50:
 			ask state=fetching => in RAM, 40%
 			ask state=stalled store=cache reason=slow => in the cache, 40%, slow
+			ask state=fetching reused_bytes=10 => in RAM, 25%
 			ask state=complete => in RAM
 			ask state=failed reason=full => full
 	`)

@@ -35,13 +35,12 @@ type PrefetchGroup struct {
 	Nodes  []string            `json:"nodes"`
 	Have   int64               `json:"have_bytes"` // of all these nodes together
 	Size   int64               `json:"size_bytes"` // likewise
-	// Fetched is the part of Have that came over the network. The nodes took the rest from images that they had.
-	Fetched int64 `json:"fetched_bytes"`
+	// Reused is the part of Have that the nodes took from images that they had, and did not fetch.
+	Reused int64 `json:"reused_bytes,omitempty"`
 }
 
-// ToFetch returns the bytes that the nodes have fetched and still lack. It shrinks when a node finds parts of the image
-// in another one.
-func (g PrefetchGroup) ToFetch() int64 { return g.Fetched + g.Size - g.Have }
+// Progress returns the bytes that the nodes have fetched, and those that they must fetch in all.
+func (g PrefetchGroup) Progress() (done, total int64) { return g.Have - g.Reused, g.Size - g.Reused }
 
 // A prefetchKey is what the nodes of a PrefetchGroup have in common.
 type prefetchKey struct {
@@ -79,7 +78,8 @@ func (groups prefetchGroups) addProgress(b fleet.Boot, image fleet.ImageRef, siz
 		key.state, key.reason = PrefetchFailed, p.Failure
 	}
 	groups.add(key, b.Node, p.Swarm.Have, size)
-	groups[key].Fetched += max(0, min(p.Swarm.FromOrigin+p.Swarm.FromPeers+p.Swarm.FromHTTPS, p.Swarm.Have, size))
+	received := max(0, p.Swarm.FromOrigin+p.Swarm.FromPeers+p.Swarm.FromHTTPS)
+	groups[key].Reused += max(0, min(p.Swarm.Have, size)-received)
 }
 
 func (groups prefetchGroups) sorted() []PrefetchGroup {
