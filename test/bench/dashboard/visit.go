@@ -11,11 +11,11 @@ const fewNodes = 10 // in the cluster that the large one is compared with
 
 // visits is what opening the page costs, while no node changes its state.
 //
-// A visit lasts from the start of a browser that has a session until the map is drawn and all views have loaded. Its
-// kilobytes are whole Ethernet frames in both directions: TCP, the handshake of TLS, the files and the cluster's data.
-// Only the terminal, which is loaded for a console, is not part of it.
+// A visit lasts from the start of a browser that has a session until the map is drawn. Its kilobytes are whole
+// Ethernet frames in both directions: TCP, the handshake of TLS, the files and the cluster's data.
 type visits struct {
 	First     float64 `json:"first_visit_kb"`            // with an empty cache
+	Later     float64 `json:"later_views_kb"`            // what follows First, until all views have loaded
 	Second    float64 `json:"second_visit_kb"`           // after a restart of the browser
 	Untrusted float64 `json:"untrusted_second_visit_kb"` // the same if the user has only accepted a warning
 
@@ -28,6 +28,7 @@ type visits struct {
 type comparison struct {
 	FirstVisit  float64 `json:"first_visit_kb"`    // of Few
 	SecondVisit float64 `json:"second_visit_kb"`   // of Few
+	LaterViews  float64 `json:"later_views_kb"`    // of Few
 	ClusterData float64 `json:"cluster_data_kb"`   // what the large cluster adds to each visit
 	MainThread  float64 `json:"main_thread_ratio"` // the median of Many.MainThreads over that of Few
 
@@ -50,7 +51,8 @@ func (b *bench) compareVisits(ctx context.Context) (c comparison, err error) {
 	if err := b.runScript(ctx, "visit.js", &c.Many, fmt.Sprint("ROUNDS=", b.rounds)); err != nil {
 		return c, err
 	}
-	c.FirstVisit, c.SecondVisit, c.ClusterData = c.Few.First, c.Few.Second, c.Many.Second-c.Few.Second
+	c.FirstVisit, c.SecondVisit, c.LaterViews = c.Few.First, c.Few.Second, c.Few.Later
+	c.ClusterData = c.Many.Second - c.Few.Second
 	c.MainThread = median(c.Many.MainThreads) / median(c.Few.MainThreads)
 	return c, nil
 }

@@ -20,14 +20,26 @@ async function trustFlag() {
   return `--ignore-certificate-errors-spki-list=${createHash("sha256").update(key).digest("base64")}`;
 }
 
-/** Starts Chromium with a profile, and returns the kilobytes until the map is drawn and all views have loaded. */
+/** Runs in the page. A dialog holds the page once the map is drawn, so that it asks for nothing more. */
+function holdAtTheMap() {
+  new PerformanceObserver((marks) => marks.getEntriesByName("grid-painted").forEach(() => globalThis.alert()))
+    .observe({ type: "mark" });
+}
+
+/** Starts Chromium with a profile. Returns the kilobytes until the map is drawn, and those of the later views. */
 async function visit(profile, options) {
   const context = await launchWithProfile(profile, { viewport, ...options });
   await context.addInitScript((items) => items.forEach(({ name, value }) => localStorage.setItem(name, value)),
     session.origins[0].localStorage);
+  await context.addInitScript(holdAtTheMap);
   const [page] = context.pages(), before = traffic();
-  await Promise.all([loadedViews(page), page.goto(home.href, { waitUntil: "commit", timeout: 0 })]);
-  const kilobytes = (traffic() - before) / 1000;
+  const drawn = page.waitForEvent("dialog", { timeout: 180_000 }).then(async (dialog) => {
+    const bytes = traffic();
+    await dialog.dismiss();
+    return bytes;
+  });
+  await Promise.all([drawn, loadedViews(page), page.goto(home.href, { waitUntil: "commit", timeout: 0 })]);
+  const kilobytes = [(await drawn - before) / 1000, (traffic() - await drawn) / 1000];
   await context.close();
   return kilobytes;
 }
@@ -72,6 +84,7 @@ await login.close();
 const figures = { main_threads_ms: [] };
 for (let round = 0; round < Number(ROUNDS); round++) figures.main_threads_ms.push(await mainThreadTime());
 await browser.close();
-[figures.first_visit_kb, figures.second_visit_kb] = await visitTwice({ args: [await trustFlag()] });
-[, figures.untrusted_second_visit_kb] = await visitTwice({ ignoreHTTPSErrors: true });
+const trusted = await visitTwice({ args: [await trustFlag()] });
+[[figures.first_visit_kb, figures.later_views_kb], [figures.second_visit_kb]] = trusted;
+[, [figures.untrusted_second_visit_kb]] = await visitTwice({ ignoreHTTPSErrors: true });
 writeFileSync(FIGURES, JSON.stringify(figures));

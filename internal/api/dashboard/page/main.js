@@ -71,6 +71,8 @@ const pages = [
   ["history", { title: "History", show: deferred("historyView"), scoped: true }],
 ];
 
+const icon = import.meta.resolve("./icon.svg"); // which the browser keeps like the modules
+
 const app = /** @type {HTMLElement} */ (document.getElementById("app"));
 
 let route = parseRoute("");
@@ -147,7 +149,7 @@ function isOffered(page) {
 function header(current) {
   const { summary } = cluster.parts;
   return h("header.top", {},
-    h("a.brand", { href: href("") }, h("img", { src: "icon.svg", alt: "", width: 22, height: 22 }),
+    h("a.brand", { href: href("") }, h("img", { src: icon, alt: "", width: 22, height: 22 }),
       h("span.clip", {}, summary?.cluster ?? "Samara")),
     h("nav", { "aria-label": "Views" }, pages.map(([name, page]) => page.title && isOffered(page) &&
       h("a", { href: href(name), "aria-current": page.title === current && "page" }, page.title))),
