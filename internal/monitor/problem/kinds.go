@@ -164,6 +164,8 @@ func Kinds() []Kind {
 			nodes(nodestate.StaleFiles, fixStale)},
 		{"agent-outdated", Warning, "The agent of a running node is too old for its settings.", byNode,
 			nodes(nodestate.OldAgent, nextCommand, reboot)},
+		{"image-outdated", Warning, "A node has run a superseded image version for longer than outdated_after.", byNode,
+			imageOutdated},
 		{"wrong-mac", Warning, "An unknown machine asks to boot while a node was never seen.", everywhere, wrongMAC},
 		{"new-machine", Warning, "An unknown machine asks to boot from the switch port of a node.", everywhere,
 			otherMachines(nodestate.NewMachine, fixNewMachine)},

@@ -295,6 +295,8 @@ type Summary struct {
 
 	RebootPending PendingReboots
 
+	ByImages map[Images][]string // those that run; empty unless the cluster has the setting outdated_after
+
 	OffBaseline map[string]bool // the nodes that are quarantined because they differ from their baselines
 
 	// ToDrain are the nodes that were quarantined after they got ready, each with why its drain command fails, if it does.
@@ -335,6 +337,9 @@ func (o Observations) offerFor(f nodeObservation) (offer Offer) {
 	return offer
 }
 
+// Images are the image versions that a node runs, and boots next.
+type Images struct{ Running, Next fleet.ImageRef }
+
 // Sum summarizes nodes.
 func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 	s := Summary{
@@ -347,9 +352,10 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		Conditions: map[Cause][]Condition{},
 		Unclear:    o.unclear,
 		SecureBoot: map[fleet.ImageRef][]string{},
+		ByImages:   map[Images][]string{},
 	}
 	s.OffBaseline, s.ToDrain, s.Offers = map[string]bool{}, map[string]Reason{}, map[string]Offer{}
-	baselines := o.inventory.Assess()
+	baselines, limitsAge := o.inventory.Assess(), o.state.Limits().OutdatedAfter != ""
 	var restarted []restart
 	for n := range nodes {
 		f := o.ofNode(n)
@@ -381,6 +387,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		}
 		if o.outdated(n.Name) {
 			s.Outdated = append(s.Outdated, n.Name)
+		}
+		if images := (Images{Running(f.boot, o.now), o.next[n.Name]}); limitsAge && !images.Running.IsZero() {
+			s.ByImages[images] = append(s.ByImages[images], n.Name)
 		}
 		s.RebootPending.add(n.Name, o.rebootPending(n.Name))
 		if next, boots := o.next[n.Name]; boots && o.secureBoot[n.Name] {

@@ -350,6 +350,16 @@ var causes = map[problem.Code]cause{
 			x.fixes(t, "samara problem silence rollout-rolled-back --subject undone --for 24h --reason REASON",
 				"REASON=known")
 		}},
+	"image-outdated": {in: nodeScene, node: "aged",
+		make: func(t *testing.T, x *trial) {
+			x.boot(t, sound, "--image", x.image(t, "aging")+":1")
+			x.samara(t, "cluster", "set", "--outdated-after", "1s")
+			x.samara(t, "image", "import", x.images["good"], "aging")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara node set aged --image aging")
+			x.fixes(t, "samara reboot aged --drain")
+		}},
 	"node-held": {in: nodeScene, node: "held",
 		make: func(t *testing.T, x *trial) {
 			x.samara(t, "node", "add", "held")
