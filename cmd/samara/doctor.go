@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/doctor"
 )
 
-// exitUnchecked is the exit status of samara doctor if it has found no problem, but could not run every check.
+// exitUnchecked is the exit status of a command that has found no problem, but could not run every check.
 const exitUnchecked = 3
 
 func newDoctor(a *app) *cobra.Command {

@@ -460,6 +460,7 @@ func (m *fakeController) server() *api.Server {
 		api.OperationHandler{Store: m, Changer: changer, View: view},
 		api.OverlayVersionHandler{Changer: changer},
 		&api.OverviewHandler{Store: m, View: view, Inventory: readings, Swarms: m, Controllers: m.List},
+		&api.PackageHandler{View: view, OpenRoot: m.OpenRoot},
 		api.PowerPlanHandler{View: view},
 		api.ProblemHandler{Changer: changer, View: view},
 		api.ProfileHandler{},

@@ -35,7 +35,7 @@ func commandHeadings(cmd *cobra.Command) []heading {
 		"samara node": {
 			{"Add and remove nodes", "add copy discover unknown rename delete"},
 			{"Change settings", "set unset edit hold unhold"},
-			{"Inspect nodes", "list show hardware disks sensors"},
+			{"Inspect nodes", "list show packages hardware disks sensors"},
 			{"Operate nodes", "power reboot console ssh refresh identify wipe"},
 			{"Troubleshoot", "explain timeline logs diff attest offenders"},
 		},

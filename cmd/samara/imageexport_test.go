@@ -8,7 +8,6 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -32,7 +31,7 @@ func publish(ts *testscript.TestScript, damaged bool, args []string) {
 	}
 	m.roots.Store(root.Digest, memoryBlob{io.NewSectionReader(bytes.NewReader(data), 0, root.Size)})
 	v := fleet.ImageVersion{Root: root, Torrent: root, Kernel: root, Initramfs: root, Arch: "amd64"}
-	v.Imported = time.Now()
+	v.Imported = m.began // n2 has booted since
 	add := fleet.AddImageVersion{Image: args[0], Version: v, Holders: []string{"head"}}
 	_, err := m.Propose(context.Background(), fleet.Entry{Command: add})
 	ts.Check(err)

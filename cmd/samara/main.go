@@ -186,7 +186,7 @@ func exitStatus(err error) int {
 	if command, ok := errors.AsType[commandError](err); ok {
 		return int(command)
 	}
-	if errors.As(err, new(uncheckedError)) {
+	if errors.As(err, new(uncheckedError)) || errors.Is(err, errPackagesUnchecked) {
 		return exitUnchecked
 	}
 	if errors.As(err, new(usageError)) {
@@ -232,7 +232,7 @@ func newRoot(e environment) *cobra.Command {
 		newInit(a), a.withoutFormats(newServe(a), "a controller only writes a log"), newStatus(a), newTop(a),
 		newDashboard(a), newDoctor(a), newProblem(a), newWebhook(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
-			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a), newNodeWipe(a), newNodeAttest(a),
+			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a), newNodeWipe(a), newNodeAttest(a), newNodePackages(a),
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a),
 			newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true),
 			newNodeHold(a, false), newNodeHardware(a), newNodeLogs(a), newNodeIdentify(a), newNodeOffenders(a),

@@ -131,6 +131,7 @@ func (p parts) newServer() *testServer {
 		NodeHandler{View: view, ConsoleLines: p.ConsoleLines},
 		OperationHandler{Store: store, Changer: changer, View: view},
 		OverlayVersionHandler{Changer: changer, Files: p.Files},
+		&PackageHandler{View: view, OpenRoot: p.OpenRoot},
 		PowerPlanHandler{View: view},
 		ProblemHandler{Changer: changer, View: view},
 		ProfileHandler{},

@@ -167,6 +167,7 @@ func rights(t *testing.T) map[string]right {
 			body: `{"delete":["/etc/motd"]}`},
 		{route: "GET /v1/overlays/{overlay}/file", who: "operators", path: "/v1/overlays/hosts/file?path=/etc/hosts.ww"},
 		{route: "GET /v1/overview", who: "viewers", limited: true, path: "/v1/overview?select=n1"},
+		{route: "GET /v1/packages", who: "viewers", limited: true, path: "/v1/packages?package=kernel&min=6.1"},
 		{route: "GET /v1/peer/blob/{digest}", who: "controllers", path: "/v1/peer/blob/" + fleet.Digest{1}.String()},
 		{route: "GET /v1/peer/checksums/{digest}", who: "controllers",
 			path: "/v1/peer/checksums/" + fleet.Digest{1}.String()},

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/inventory"
+	"github.com/samara-hpc/samara/internal/node/packages"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
@@ -177,6 +178,9 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[fleet.Seeding]():        "FleetSeeding",
 	reflect.TypeFor[inventory.Difference](): "InventoryDifference",
 	reflect.TypeFor[inventory.Outlier]():    "InventoryOutlier",
+	reflect.TypeFor[packages.Group]():       "PackageGroup",
+	reflect.TypeFor[packages.Package]():     "PackageVersions",
+	reflect.TypeFor[packages.Survey]():      "PackageSurvey",
 	reflect.TypeFor[power.Result]():         "PowerResult",
 	reflect.TypeFor[scheduler.Status]():     "SchedulerStatus",
 	reflect.TypeFor[scheduler.Wait]():       "SchedulerWait",

@@ -71,6 +71,7 @@ func (s *services) openHandlers() []api.Handler {
 		api.OperationHandler{Store: store, Changer: changer, View: view},
 		api.OverlayVersionHandler{Changer: changer, Files: s.overlays.Checker()},
 		&api.OverviewHandler{Store: store, View: view, Inventory: s.inventory, Swarms: s.swarms, Controllers: list},
+		&api.PackageHandler{View: view, OpenRoot: s.blobs.OpenRoot},
 		api.PowerPlanHandler{View: view},
 		api.ProblemHandler{Changer: changer, View: view},
 		api.ProfileHandler{},

@@ -6,4 +6,5 @@
 // told about it is decided in monitor. inventory keeps and compares the parts, firmware and BIOS settings of machines.
 // nodelog keeps the lines that nodes log. scheduler asks a workload manager about nodes, and drains them there.
 // kubernetes is one of those, and also lets kubelets join. prober sends probes, and observe decides who is dead.
+// packages finds the versions of a package that nodes run.
 package node

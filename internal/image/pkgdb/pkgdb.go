@@ -66,6 +66,15 @@ func CompareVersions(a, b Package) int {
 	return rpm.NewVersion(a.Version).Compare(rpm.NewVersion(b.Version))
 }
 
+// IsOlderThan reports whether p is older than a version. Advisories often leave the epoch out, so a version without
+// one has that of p. Otherwise every package with an epoch would be newer.
+func (p Package) IsOlderThan(version string) bool {
+	if epoch, _, has := strings.Cut(p.Version, ":"); has && !strings.Contains(version, ":") {
+		version = epoch + ":" + version
+	}
+	return CompareVersions(p, Package{Version: version}) < 0
+}
+
 // dpkgPackage converts a paragraph of dpkg's status file; see "Package states" in dpkg(1).
 func dpkgPackage(fields map[string]string) (p Package, installed bool) {
 	p = Package{Manager: Dpkg, Name: fields["Package"], Version: fields["Version"], Arch: fields["Architecture"]}

@@ -92,6 +92,17 @@ func (t Target) Digest(n fleet.Node, kernel *fleet.RunningKernel, kept fleet.Set
 	return fleet.SettingsDigest(d.Encode())
 }
 
+// RunningKernel returns the release of the kernel that a boot of the version v runs, or "" if that is not known.
+func RunningKernel(b fleet.Boot, v fleet.ImageVersion) string {
+	booted, ok := parse(b.Settings)
+	for _, one := range v.ByKernel() {
+		if slices.Equal(booted[kernelVersion], hash(one.KernelRelease)) || !ok && len(v.Kernels) == 0 {
+			return one.KernelRelease
+		}
+	}
+	return ""
+}
+
 // parse returns false for a digest that another release has computed in another way, and for none.
 func parse(text fleet.SettingsDigest) (digests, bool) {
 	d, err := url.ParseQuery(string(text))

@@ -12,7 +12,7 @@ const legend = (page) => page.getByRole("list", { name: "Legend" });
 test("the parts of the header stay apart at every width, also with a long name", async (t) => {
   const page = await logInAs(t, "maximiliane-of-the-night-shift-in-hall-3", "--role", "operator");
   assert.deepEqual(await entries(page).allTextContents(),
-    ["Cluster", "Nodes", "Images", "Hardware", "Operations", "Configuration", "Controllers", "History"]);
+    ["Cluster", "Nodes", "Images", "Packages", "Hardware", "Operations", "Configuration", "Controllers", "History"]);
   for (const width of [400, 600, 704, 800, 1100, 1376, 1440]) {
     await page.setViewportSize({ width, height: 900 });
     await visit(page, "#/");
@@ -108,7 +108,7 @@ test("a limited technician is offered only what the controller allows", async (t
   await page.locator(".who").getByText("technician/tom").waitFor();
   await page.locator(".who").getByText("limited to @r0").waitFor();
   assert.deepEqual(await entries(page).allTextContents(),
-    ["Cluster", "Nodes", "Hardware", "Operations", "Controllers", "History"]);
+    ["Cluster", "Nodes", "Packages", "Hardware", "Operations", "Controllers", "History"]);
   await card(page, "Ready").getByText("of 40 nodes").waitFor();
   await inspect(page, "limited");
 

@@ -125,6 +125,7 @@ export async function views() {
     node: "#/nodes/c0002",
     console: "#/nodes/c0002?tab=console",
     images: "#/images",
+    packages: "#/packages?package=openssl&min=3.0.1",
     hardware: "#/hardware",
     operations: "#/operations",
     report: "#/operations?show=report",

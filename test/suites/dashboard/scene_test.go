@@ -9,10 +9,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"testing/fstest"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
@@ -63,13 +66,17 @@ const (
 	failingNode  = "c0002"
 )
 
-// boot imports two versions of the image rocky, and switches simulated nodes on.
+// boot imports two versions of the image rocky, the second with a newer openssl, and switches simulated nodes on.
 // The failing node has text in its reason, its comment and its console.
 func (s *scene) boot(t *testing.T, config crowd.Config, text string) *crowd.Crowd {
 	t.Helper()
 	for seed := range uint64(2) {
 		tar := filepath.Join(s.dir, "rootfs.tar")
 		check(t, swarmlab.WriteRootfs(tar, 16<<20, seed))
+		status := fmt.Appendf(nil, "Package: openssl\nStatus: install ok installed\nVersion: 1:3.0.%d-1\n", seed)
+		dir := t.TempDir()
+		check(t, os.CopyFS(dir, fstest.MapFS{"var/lib/dpkg/status": {Data: status}}))
+		check(t, exec.CommandContext(t.Context(), "tar", "-rf", tar, "-C", dir, "var").Run())
 		s.samara(t, "image", "import", tar, "rocky", "--stage")
 	}
 	config.Image = "rocky"

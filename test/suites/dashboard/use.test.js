@@ -199,3 +199,18 @@ test("a logout ends the session at the other controllers too", async (t) => {
   await button(page, "Log out").click();
   await other.getByText("you have logged out").waitFor();
 });
+
+test("a viewer finds the nodes that have an older package, now and after a reboot", async (t) => {
+  await samara("node", "set", "c0005", "--image", "rocky:2");
+  t.after(() => samara("node", "set", "c0005", "--image", "rocky"));
+  const page = await logIn(t, ["--role", "viewer"], { expected: /status of 400/ });
+  await page.getByRole("navigation", { name: "Views" }).getByRole("link", { name: "Packages" }).click();
+  await page.getByRole("textbox", { name: "Packages" }).fill("opensl");
+  await page.getByLabel("Lowest good version").fill("3.0.1");
+  await button(page, "Check").click();
+  await page.getByRole("alert").getByText("did you mean openssl?").waitFor();
+  await page.getByRole("textbox", { name: "Packages" }).fill("openssl");
+  await button(page, "Check").click();
+  await page.getByRole("row", { name: "c0005 older 1:3.0.0-1 in rocky:1 ok 1:3.0.1-1 in rocky:2" }).waitFor();
+  await card(page, "Result").getByRole("link", { name: "all 79" }).last().waitFor();
+});

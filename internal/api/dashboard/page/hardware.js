@@ -44,7 +44,7 @@ function model(m) {
 }
 
 /** @param {string[]} nodes */
-function links(nodes) {
+export function links(nodes) {
   const rest = nodes.length > maxSelected ? `and ${number(nodes.length - maxLinks)} more` :
     nodes.length > 1 && h("a", { href: selectionHref(nodes.join(",")) }, `all ${number(nodes.length)}`);
   return h("div.links", {}, nodes.slice(0, maxLinks).map(nodeLink), rest);

@@ -64,6 +64,7 @@ const pages = [
     scoped: true,
   }],
   ["images", { title: "Images", show: deferred("imagesView") }],
+  ["packages", { title: "Packages", show: deferred("packagesView"), scoped: true }],
   ["hardware", { title: "Hardware", show: deferred("hardwareView"), scoped: true }],
   ["operations", { title: "Operations", show: operationsView, scoped: true }],
   ...configPages,

@@ -5,5 +5,6 @@ import { hardwareView } from "./hardware.js";
 import { historyView } from "./history.js";
 import { imagesView } from "./images.js";
 import { nodeView } from "./node.js";
+import { packagesView } from "./packages.js";
 
-export const views = { configView, hardwareView, historyView, imagesView, nodeView };
+export const views = { configView, hardwareView, historyView, imagesView, nodeView, packagesView };
