@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 // imageOutdated finds the running nodes whose version was superseded longer ago than the cluster allows. A version
@@ -28,16 +29,23 @@ func imageOutdated(f Facts) (all []finding) {
 		}
 		what := fmt.Sprintf("{nodes}: running %s, which was superseded on %s; %s:%d is current, and outdated_after is %s",
 			boots.Running, since.UTC().Format(time.DateOnly), img.Name, current.Number, limits.OutdatedAfter)
-		fix := "samara reboot {nodes} --drain"
-		if boots.Next.IsZero() {
-			fix = "correct what samara explain {node} reports about the next boot, then: " + fix
-		} else if boots.Next.Name == img.Name && boots.Next.Version < current.Number {
-			fix = fmt.Sprintf("end the pin to %s: samara node set {nodes} --image %s; then: %s", boots.Next, img.Name, fix)
-		}
-		all = append(all, report("", what, fix).of(nodes)...)
+		all = append(all, outdatedFinding(what, boots.Next, img.Name, current.Number).of(nodes)...)
 	}
 	slices.SortFunc(all, func(a, b finding) int { return cmp.Compare(a.node, b.node) })
 	return all
+}
+
+// outdatedFinding has the fix for nodes that boot the version next. A reboot is offered only once it would help.
+func outdatedFinding(what string, next fleet.ImageRef, image string, current int) finding {
+	const thenReboot = "; then: samara reboot {nodes} --drain"
+	switch {
+	case next.IsZero():
+		return report("", what, "correct what samara explain {node} reports about the next boot"+thenReboot)
+	case next.Name == image && next.Version < current:
+		fix := fmt.Sprintf("end the pin to %s: %s%s", next, nextCommand, thenReboot)
+		return report("", what, fix, set("End the pin", "image", image))
+	}
+	return report("", what, nextCommand, operate("Reboot", rollout.OperationRequest{Purpose: fleet.PurposeReboot}))
 }
 
 // supersededAt returns when a version below the current one of its architecture was superseded. If the state lacks

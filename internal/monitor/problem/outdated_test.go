@@ -65,7 +65,7 @@ func TestNodesThatKeepASupersededVersionAreAProblem(t *testing.T) {
 			fix: "end the pin to os:1: samara node set n1 --image os; then: " + reboot},
 		"pinned to the current one": {log: log{imported(15)}, pin: 2, fix: reboot},
 		"its kernel is gone": {log: log{imported(15)}, change: func(n *fleet.Node, _ *fleet.Boot) { n.KernelVersion = "5" },
-			fix: "correct what samara explain n1 reports about the next boot, then: " + reboot},
+			fix: "correct what samara explain n1 reports about the next boot; then: " + reboot},
 	} {
 		state := statetest.Cluster(t, statetest.Nodes(2))
 		for _, e := range append(log{imported(100)}, c.log...) {
