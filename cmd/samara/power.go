@@ -34,8 +34,8 @@ func newPower(a *app) *cobra.Command {
   to reboot them       samara reboot NODES --drain
   to follow either     samara operation watch
 
-Without --wait or --drain, a command acts at once and needs no quorum, but ignores
-jobs, order and pace. "cycle" and "reset" are for a machine that hangs.`
+Without --wait or --drain, a command acts at once and needs no quorum, but
+ignores jobs, order and pace. "cycle" and "reset" are for a machine that hangs.`
 	return cmd
 }
 

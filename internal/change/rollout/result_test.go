@@ -119,7 +119,7 @@ func TestAReportSaysWhyItIsNotFrozen(t *testing.T) {
 
 func TestTheResultOfTenThousandNodesIsSmall(t *testing.T) {
 	const nodes = 10_000
-	l := newRolloutLab(t, nodes)
+	l := newRolloutLab(t, 1)
 	r := fleet.Rollout{Purpose: fleet.PurposeReboot, Waves: make([][]string, 1), Progress: map[string]fleet.NodeStage{}}
 	r.State, r.WavesBegun = fleet.RolloutDone, []time.Time{l.now}
 	for i := range nodes { // in no order, within three hours
