@@ -94,10 +94,10 @@ func flagHeadings(cmd *cobra.Command) []heading {
 			{"What to show", "parts bios baseline outliers refresh fail-empty"},
 			{"What to save", "save-baseline fill save"},
 		}
-	case "samara maintenance start", "samara cluster stop":
+	case "samara maintenance start":
 		headings = []heading{
 			{"When", "at until"},
-			{"Jobs and power", "deadline end-jobs no-drain power stage-timeout detach"},
+			{"Jobs and power", "deadline end-jobs power stage-timeout detach"},
 		}
 	case "samara rollout start":
 		headings = []heading{

@@ -58,8 +58,11 @@ func newOperationList(a *app) *cobra.Command {
 func operationList(data any, rows []rollout.ListedOperation) result {
 	t := table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
 	for _, r := range rows {
-		t.add(r.Name, string(r.State), fmt.Sprintf("%d/%d", r.Done, r.Count), fmt.Sprint(r.Failed),
-			ago(r.Started, time.Now()), r.Nodes)
+		start := ago(r.Started, time.Now())
+		if r.State == fleet.RolloutScheduled {
+			start = "at " + minuteOrDash(r.At)
+		}
+		t.add(r.Name, string(r.State), fmt.Sprintf("%d/%d", r.Done, r.Count), fmt.Sprint(r.Failed), start, r.Nodes)
 	}
 	return result{data: data, table: t, names: mapSlice(rows, func(r rollout.ListedOperation) string { return r.Name })}
 }

@@ -30,60 +30,65 @@ import (
 //	P  the operation is paused
 //	A  it is aborted
 const meetings = `
-kind              stage     Aabcdef ghijklmno pqrstuvwxyz BC
-rollout           implicit  .xxx... xxR.x.RPP RRR..xxRPR. .R
-rollout           waiting   .xxx... xxR.xRRPP RRR..xxRPR. .R
-rollout           drain     .xxx... xxR.xRRPP RRR..xxRPR. .R
-rollout           reboot    .xxx... xxR.xRRPP RRR..xxRPR. .R
-rollout           return    ....... xxR..RRPP RRR....RPR. .R
-bios              waiting   .xxx... xxR..R..P RRR..xxRPR. ..
-bios              drain     .xxx... xxR..R..P RRR..xxRPR. ..
-bios              bios      .xxx... xxR..R..P RRR..xxRPR. ..
-bios              reboot    .xxx... xxR..R..P RRR..xxRPR. ..
-bios              verify    .xxx... xxR..R..P RRR..xxRPR. ..
-bios              return    ....... xxR..R..P RRR....RPR. ..
-firmware          waiting   .xxx... xxR..R..P RRR..xxRPR. ..
-firmware          drain     .xxx... xxR..R..P RRR..xxRPR. ..
-firmware          flash     RRRRRRR RRR..R..P RRR..xxRRR. ..
-firmware          verify    .xxx... xxR..R..P RRR..xxRPR. ..
-firmware          return    ....... xxR..R..P RRR....RPR. ..
-reboot            waiting   .xxx... xxx..R..P .....xxRPR. ..
-reboot            drain     .xxx... xxx..R..P .....xxRPR. ..
-reboot            reboot    .xxx... xxx..R..P .....xxRPR. ..
-reboot            reset     .xxx... xxx..R..P .....xxRPR. ..
-reboot            cycle     .xxx... xxx..R..P .....xxRPR. ..
-reboot            return    ....... xxx..R..P .......RPR. ..
-power-on          waiting   .xxx... xxx.....P .....xxRAR. ..
-power-on          start     .xxx... xxx.....P .....xxRAR. ..
-power-on          return    ....... xxx..R..P .......RAR. ..
-power-off         waiting   ....... xxx..R..P .......RPR. ..
-power-off         drain     ....... xxx..R..P .......RPR. ..
-power-off         shutdown  ....... xxx..R..P .......RPR. ..
-power-off         off       ....... xxx..R..P .......RPR. ..
-maintenance-start waiting   ....... xxx..R..P ......xxPRR ..
-maintenance-start drain     ....... xxx..R..P ......xxPRR ..
-maintenance-start shutdown  ....... xxx..R..P ........PRR ..
-maintenance-end   waiting   .xxx... xxx..R..P .....xxxPRR ..
-maintenance-end   drain     .xxx... xxx..R..P .....xxxPRR ..
-maintenance-end   reboot    .xxx... xxx..R..P .....xxxPRR ..
-maintenance-end   return    ....... xxx..R..P .......RPR. ..
-cluster-stop      waiting   ....... xRR..R..P .......RRR. ..
-cluster-stop      drain     ....... xRR..R..P .......RRR. ..
-cluster-stop      shutdown  ....... xRR..R..P .......RRR. ..
-cluster-start     waiting   .xxx... xxx.....P .....xxRRR. ..
-cluster-start     start     .xxx... xxx.....P .....xxRRR. ..
-cluster-start     return    ....... xxx..R..P .......RRR. ..
-repair            waiting   .xxx... xxx..R..P .....xxRAR. ..
-repair            drain     .xxx... xxx..R..P .....xxRAR. ..
-repair            reboot    .xxx... xxx..R..P .....xxRAR. ..
-repair            reset     .xxx... xxx..R..P .....xxRAR. ..
-repair            cycle     .xxx... xxx..R..P .....xxRAR. ..
-repair            return    ....... xxx..R..P .......RAR. ..
-burn-in           waiting   .xxx... xxx..R..P .....xxRPR. ..
-burn-in           drain     .xxx... xxx..R..P .....xxRPR. ..
-burn-in           reboot    .xxx... xxx..R..P .....xxRPR. ..
-burn-in           return    ....... xxx..R..P .......RPR. ..
+kind              stage     Aabcdef ghijklmno pqrstuvwxyz BC DEF
+rollout           implicit  .xxx... xxR.x.RPP RRR..xxRPR. .R .xP
+rollout           waiting   .xxx... xxR.xRRPP RRR..xxRPR. .R .xP
+rollout           drain     .xxx... xxR.xRRPP RRR..xxRPR. .R .xP
+rollout           reboot    .xxx... xxR.xRRPP RRR..xxRPR. .R .xP
+rollout           return    ....... xxR..RRPP RRR....RPR. .R ..P
+bios              waiting   .xxx... xxR..R..P RRR..xxRPR. .. .xP
+bios              drain     .xxx... xxR..R..P RRR..xxRPR. .. .xP
+bios              bios      .xxx... xxR..R..P RRR..xxRPR. .. .xP
+bios              reboot    .xxx... xxR..R..P RRR..xxRPR. .. .xP
+bios              verify    .xxx... xxR..R..P RRR..xxRPR. .. .xP
+bios              return    ....... xxR..R..P RRR....RPR. .. ..P
+firmware          waiting   .xxx... xxR..R..P RRR..xxRPR. .. .xP
+firmware          drain     .xxx... xxR..R..P RRR..xxRPR. .. .xP
+firmware          flash     RRRRRRR RRR..R..P RRR..xxRRR. .. .xP
+firmware          verify    .xxx... xxR..R..P RRR..xxRPR. .. .xP
+firmware          return    ....... xxR..R..P RRR....RPR. .. ..P
+reboot            waiting   .xxx... xxx..R..P .....xxRPR. .. .xP
+reboot            drain     .xxx... xxx..R..P .....xxRPR. .. .xP
+reboot            reboot    .xxx... xxx..R..P .....xxRPR. .. .xP
+reboot            reset     .xxx... xxx..R..P .....xxRPR. .. .xP
+reboot            cycle     .xxx... xxx..R..P .....xxRPR. .. .xP
+reboot            return    ....... xxx..R..P .......RPR. .. ..P
+power-on          waiting   .xxx... xxx.....P .....xxRAR. .. .xA
+power-on          start     .xxx... xxx.....P .....xxRAR. .. .xA
+power-on          return    ....... xxx..R..P .......RAR. .. ..A
+power-off         waiting   ....... xxx..R..P .......RPR. .. ..P
+power-off         drain     ....... xxx..R..P .......RPR. .. ..P
+power-off         shutdown  ....... xxx..R..P .......RPR. .. ..P
+power-off         off       ....... xxx..R..P .......RPR. .. ..P
+maintenance-start scheduled ....... xxR..R..P .......R.R. .. ...
+maintenance-start waiting   ....... xxx..R..P ......xxPRR .. .xP
+maintenance-start drain     ....... xxx..R..P ......xxPRR .. .xP
+maintenance-start shutdown  ....... xxx..R..P ........PRR .. ..P
+maintenance-end   waiting   .xxx... xxx..R..P .....xxxPRR .. .xP
+maintenance-end   drain     .xxx... xxx..R..P .....xxxPRR .. .xP
+maintenance-end   reboot    .xxx... xxx..R..P .....xxxPRR .. .xP
+maintenance-end   return    ....... xxx..R..P .......RPR. .. ..P
+cluster-stop      scheduled ....... xxx..R..P .......R.R. .. ...
+cluster-stop      waiting   ....... xRR..R..P .......RRR. .. ...
+cluster-stop      drain     ....... xRR..R..P .......RRR. .. ...
+cluster-stop      shutdown  ....... xRR..R..P .......RRR. .. ...
+cluster-start     waiting   .xxx... xxx.....P .....xxRRR. .. .x.
+cluster-start     start     .xxx... xxx.....P .....xxRRR. .. .x.
+cluster-start     return    ....... xxx..R..P .......RRR. .. ...
+repair            waiting   .xxx... xxx..R..P .....xxRAR. .. .xA
+repair            drain     .xxx... xxx..R..P .....xxRAR. .. .xA
+repair            reboot    .xxx... xxx..R..P .....xxRAR. .. .xA
+repair            reset     .xxx... xxx..R..P .....xxRAR. .. .xA
+repair            cycle     .xxx... xxx..R..P .....xxRAR. .. .xA
+repair            return    ....... xxx..R..P .......RAR. .. ..A
+burn-in           waiting   .xxx... xxx..R..P .....xxRPR. .. .xP
+burn-in           drain     .xxx... xxx..R..P .....xxRPR. .. .xP
+burn-in           reboot    .xxx... xxx..R..P .....xxRPR. .. .xP
+burn-in           return    ....... xxx..R..P .......RPR. .. ..P
 `
+
+// stageScheduled stands for an outage that begins in ten minutes.
+const stageScheduled fleet.Stage = "scheduled"
 
 // A deed is something that a person can do. It returns the refusal of the command.
 type deed struct {
@@ -122,6 +127,9 @@ func deeds() map[rune]deed {
 		'n': {"rollback", (*site).rollBack},
 		'B': {"revert of a typo", (*site).revertTypo},
 		'C': {"revert of the last change", (*site).revertLast},
+		'D': {"maintenance next week", func(s *site) error { return s.schedule("maintenance-start", 7*24*time.Hour) }},
+		'E': {"a maintenance comes due", func(s *site) error { return s.schedule("maintenance-start", time.Second) }},
+		'F': {"a stop comes due", func(s *site) error { return s.schedule("cluster-stop", time.Second) }},
 		'o': {"restore", (*site).restore},
 		'p': start("rollout"),
 		'q': start("bios"),
@@ -160,7 +168,7 @@ func (s *site) skip() error {
 	if err := s.try(skip); err != nil {
 		return err
 	}
-	one, _ := s.State.Rollout("op")
+	one, _ := Find(s.State, "op")
 	_, commands := s.AfterSkip(one, []string{"c1"})
 	for _, c := range commands {
 		s.apply(c)
@@ -174,6 +182,7 @@ func (s *site) remove(renames bool) error {
 		n.Name = "c9"
 		edit = fleet.Put(n)
 		edit.Renames = []fleet.Rename{{From: "c1", To: "c9"}}
+		s.boot("c9")
 	}
 	edit.Deletes = []fleet.Ref{{Kind: fleet.ObjectNode, Name: "c1"}}
 	return s.edit(edit, renames)
@@ -243,6 +252,13 @@ func (s *site) revert(rev fleet.Revision) error {
 	return s.undo(edit, rev-1)
 }
 
+// schedule plans an outage of c1.
+func (s *site) schedule(kind string, ahead time.Duration) error {
+	plan, err := s.plan(kind, "", "c1")
+	plan.Name, plan.At = "later", s.Now.Add(ahead)
+	return cmp.Or(err, s.try(fleet.StartRollout{Rollout: plan}))
+}
+
 func (s *site) restore() (err error) {
 	s.State, err = PauseForRestore(s.State, s.Now, "restore")
 	clear(s.runs)
@@ -278,8 +294,11 @@ func meet(t *testing.T, row *site, m meeting) rune {
 	s.Now = s.Now.Add(time.Second)
 	refusal := d.do(s)
 	s.settle()
-	one, _ := s.State.Rollout("op")
+	one, _ := Find(s.State, "op")
 	stage, cell := one.Progress["c1"].Stage, '?'
+	if m.stage == stageScheduled && !slices.Contains(one.Waves[0], "c1") && (refusal == nil || one.State.Ended()) {
+		stage = fleet.StageSkipped
+	}
 	switch {
 	case one.State == fleet.RolloutAborted:
 		cell = 'A'
@@ -320,7 +339,7 @@ func TestEveryMeetingOfAnOperationAndAPerson(t *testing.T) {
 				got, want = got+string(meet(t, row, m)), want+string(cells[m])
 			}
 			if got != want {
-				t.Errorf("the cells of the columns A to z:\ngot  %s\nwant %s", got, want)
+				t.Errorf("the cells of the columns, sorted by their letters:\ngot  %s\nwant %s", got, want)
 			}
 		})
 	}
@@ -359,6 +378,9 @@ func TestEveryKindStageAndDeedHasItsCells(t *testing.T) {
 			t.Errorf("no column starts the kind %s", kind)
 		}
 		stages := []fleet.Stage{fleet.StageWaiting}
+		if strings.Contains(KindOf(fleet.Rollout{Purpose: fleet.Purpose(kind)}).options, "schedule") {
+			stages = append(stages, stageScheduled)
+		}
 		for _, wanted := range wordsOfType(t, "Stage") { // each has the variant of the kind that has it, if any
 			if plan, err := siteFor(t, kind, "").plan(kind, fleet.Stage(wanted)); err == nil {
 				stages = append(stages, plan.Program()...)

@@ -73,6 +73,9 @@ func siteFor(t *testing.T, kind string, stage fleet.Stage) *site {
 func siteIn(t *testing.T, kind string, stage fleet.Stage) *site {
 	s := siteFor(t, kind, stage)
 	must(t, s.begin("op", kind, stage))
+	if stage == stageScheduled {
+		return s
+	}
 	for range 100 {
 		s.tick()
 		if one, _ := s.State.Rollout("op"); one.Wave() > 0 && one.Progress["c1"].Stage == stage {
@@ -165,6 +168,9 @@ func (s *site) begin(name, kind string, stage fleet.Stage) error {
 	if plan.Name = name; err != nil {
 		return err
 	}
+	if stage == stageScheduled {
+		plan.At = s.Now.Add(10 * time.Minute)
+	}
 	return s.try(fleet.StartRollout{Rollout: plan})
 }
 
@@ -195,7 +201,7 @@ func (s *site) obey(a power.Action, node string) {
 func (s *site) tick() {
 	s.Now = s.Now.Add(time.Minute)
 	s.Scheduled, s.Broken = scheduler.View{At: s.Now, Nodes: map[string]scheduler.Node{}}, map[string]string{}
-	for _, node := range []string{"c1", "c2"} {
+	for _, node := range slices.Sorted(maps.Keys(s.Latest)) {
 		b := s.Latest[node]
 		if b.PoweredOff.IsZero() {
 			b.LastSeen = s.Now
@@ -212,6 +218,11 @@ func (s *site) tick() {
 	}
 	if results := BurnInResults(s.State, func(node string) fleet.Boot { return s.Latest[node] }); results != nil {
 		s.apply(fleet.RecordBurnIns{Results: results})
+	}
+	for one := range s.State.Outages() {
+		if next := s.NextOfOutage(one, Clocks{s.Now}); next != nil && one.State == fleet.RolloutScheduled {
+			s.apply(*next)
+		}
 	}
 	for one := range s.State.Operations() {
 		if one, _ = s.State.Rollout(one.Name); IsActive(one) {
@@ -249,7 +260,10 @@ func (s *site) turn(one fleet.Rollout) {
 
 // settle lets time pass until no operation has anything to do, or none has changed for longer than its timeouts.
 func (s *site) settle() {
-	for quiet := 0; quiet < 25 && slices.ContainsFunc(slices.Collect(s.State.Operations()), IsActive); quiet++ {
+	goesOn := func(one fleet.Rollout) bool {
+		return IsActive(one) || one.State == fleet.RolloutScheduled && one.At.Sub(s.Now) < time.Hour
+	}
+	for quiet := 0; quiet < 30 && slices.ContainsFunc(All(s.State), goesOn); quiet++ {
 		before := s.State.Revision()
 		if s.tick(); s.State.Revision() != before {
 			quiet = 0
