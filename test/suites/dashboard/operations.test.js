@@ -6,7 +6,9 @@ import { button, card, checkAccessibility, choose, inspect, logIn, operation, sa
 const markup = process.env.MARKUP;
 
 test("an operator starts a maintenance, finds it on a node's page, and ends it", async (t) => {
-  const page = await logIn(t, ["--role", "operator"], { timezoneId: "Asia/Tokyo" }), dialog = page.getByRole("dialog");
+  const expected = /status of 404/; // no new parts are found
+  const page = await logIn(t, ["--role", "operator"], { timezoneId: "Asia/Tokyo", expected });
+  const dialog = page.getByRole("dialog");
   await visit(page, "#/?select=c[0010-0011]");
   await choose(page, "Maintenance", "Start maintenance");
   await dialog.getByText("Fill in the form").waitFor();
@@ -29,6 +31,7 @@ test("an operator starts a maintenance, finds it on a node's page, and ends it",
   }
 
   await button(card(page, "New parts"), "Request").click();
+  await dialog.getByText("no unknown machine has asked to boot").waitFor();
   await dialog.getByLabel("MAC address").fill("02:00:00:00:78:01");
   await dialog.getByText("02:00:00:00:78:01").waitFor();
   await button(dialog, "Request new parts").click();
