@@ -358,7 +358,7 @@ var causes = map[problem.Code]cause{
 		},
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, "samara node set aged --image aging")
-			x.fixes(t, "samara reboot aged --drain")
+			x.fixes(t, "samara reboot aged --drain", "--yes")
 		}},
 	"node-held": {in: nodeScene, node: "held",
 		make: func(t *testing.T, x *trial) {
