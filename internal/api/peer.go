@@ -69,7 +69,8 @@ type Heartbeat struct {
 	Epoch    string        `json:"epoch,omitempty"`
 	EpochAge time.Duration `json:"epoch_age_ns,omitempty"`
 
-	SlurmFailure *string `json:"slurm_failure,omitempty"` // see scheduler.SlurmAccess
+	SlurmFailure  *string   `json:"slurm_failure,omitempty"`  // see scheduler.SlurmAccess
+	SlurmTokenEnd time.Time `json:"slurm_token_end,omitzero"` // likewise
 
 	// Only the leader has these: see scheduler.View.
 	Waits      []scheduler.Wait   `json:"waits,omitempty"`

@@ -144,6 +144,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
 		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age,
 		Waits: scheduled.Waits, Schedulers: scheduled.Statuses, SlurmFailure: h.slurm.Failure(),
+		SlurmTokenEnd: h.slurm.TokenEnd(),
 	}
 }
 

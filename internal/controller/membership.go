@@ -121,6 +121,8 @@ func factsOf(s peerStatus, v api.ControllerView, cluster string) problem.Control
 		DiskFree:     v.Disk.Free,
 		DiskSize:     v.Disk.Size,
 		SlurmFailure: s.Heartbeat.SlurmFailure,
+
+		SlurmTokenEnd: s.Heartbeat.SlurmTokenEnd,
 	}
 	var stats raftstore.Status
 	switch {

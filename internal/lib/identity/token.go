@@ -3,10 +3,13 @@ package identity
 import (
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -69,4 +72,16 @@ func ParseJoinToken(text string) (JoinToken, error) {
 		}
 	}
 	return JoinToken{Pin: parts[1], ID: parts[2], Secret: parts[3]}, nil
+}
+
+// JWTExpiry returns the claim exp of a token that is a JWT (RFC 7519), or the zero time.
+func JWTExpiry(token string) time.Time {
+	_, rest, _ := strings.Cut(token, ".")
+	payload, _, _ := strings.Cut(rest, ".")
+	text, _ := base64.RawURLEncoding.DecodeString(payload) // another kind of token has no claims
+	var claims struct{ Exp int64 }
+	if json.Unmarshal(text, &claims) != nil || claims.Exp == 0 {
+		return time.Time{}
+	}
+	return time.Unix(claims.Exp, 0).UTC()
 }

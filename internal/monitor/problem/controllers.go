@@ -79,7 +79,8 @@ type Controller struct {
 	DiskFree     int64 // bytes
 	DiskSize     int64 // 0 if it is not known
 
-	SlurmFailure *string // see scheduler.SlurmAccess
+	SlurmFailure  *string   // see scheduler.SlurmAccess
+	SlurmTokenEnd time.Time // likewise
 }
 
 // A controllerCheck returns what is wrong with a controller, without its name, and the fix; "" if nothing is. self is

@@ -4,8 +4,6 @@ package kubernetes
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/kubetags"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
 
@@ -168,7 +167,7 @@ func (c *client) check(ctx context.Context) (warnings []string, _ error) {
 		warnings = append(warnings, "the account may read all Secrets, which Samara does not need; "+
 			"use the account of samara kubernetes manifest")
 	}
-	if end := expiry(c.token); !end.IsZero() {
+	if end := identity.JWTExpiry(c.token); !end.IsZero() {
 		warnings = append(warnings, "the token expires at "+end.Format(time.RFC3339)+", and no node can join or be "+
 			"drained after that; the token in the Secret of samara kubernetes manifest does not expire")
 	}
@@ -188,16 +187,4 @@ func (c *client) may(ctx context.Context, verb string, r right) (bool, error) {
 		}},
 	}, &review)
 	return review.Status.Allowed, err
-}
-
-// expiry returns the claim exp of a token that is a JWT (RFC 7519), or the zero time.
-func expiry(token string) time.Time {
-	_, rest, _ := strings.Cut(token, ".")
-	payload, _, _ := strings.Cut(rest, ".")
-	text, _ := base64.RawURLEncoding.DecodeString(payload) // another kind of token has no claims
-	var claims struct{ Exp int64 }
-	if json.Unmarshal(text, &claims) != nil || claims.Exp == 0 {
-		return time.Time{}
-	}
-	return time.Unix(claims.Exp, 0).UTC()
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
@@ -116,13 +117,19 @@ func (c *Cluster) admit(ctx context.Context, name string) (release func(), err e
 type Health struct {
 	Known   bool   // the probes have a result; after a start, that takes some of them
 	Failure string // what is wrong, and after "; " what to do; "" if nothing is, or if no node needs an API server
+
+	TokenEnd time.Time // when the token expires; zero if it does not
 }
 
 // Health returns the result of the probes.
 func (c *Cluster) Health() Health {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.health
+	health := c.health
+	if _, err := c.state().Kubernetes(); err == nil && c.client != nil {
+		health.TokenEnd = identity.JWTExpiry(c.client.token)
+	}
+	return health
 }
 
 // Run probes the API server until ctx ends.

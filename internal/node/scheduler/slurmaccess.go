@@ -3,10 +3,12 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"os"
 	"sync/atomic"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -23,6 +25,20 @@ type SlurmAccess struct {
 	State func() fleet.State
 
 	failure atomic.Pointer[string]
+	used    memo.Last[fleet.Revision, bool]
+}
+
+func (a *SlurmAccess) isUsed() bool {
+	state := a.State()
+	return a.used.Get(state.LastChange(), func() bool { return IsUsed(state, fleet.SchedulerSlurm) })
+}
+
+// TokenEnd returns when this controller's SLURM_JWT expires, or the zero time if it has none or needs none.
+func (a *SlurmAccess) TokenEnd() time.Time {
+	if end := identity.JWTExpiry(os.Getenv("SLURM_JWT")); !end.IsZero() && a.isUsed() {
+		return end
+	}
+	return time.Time{}
 }
 
 // Failure returns why the last check has failed, "" if it has not, and nil before the first result. It may be called at
@@ -31,13 +47,10 @@ func (a *SlurmAccess) Failure() *string { return a.failure.Load() }
 
 // Run makes the checks while any node has Slurm as its scheduler, until ctx ends.
 func (a *SlurmAccess) Run(ctx context.Context) error {
-	var (
-		used memo.Last[fleet.Revision, bool]
-		due  time.Time
-	)
+	var due time.Time
 	for retry.Sleep(ctx, time.Second) == nil {
-		switch state := a.State(); {
-		case !used.Get(state.LastChange(), func() bool { return IsUsed(state, fleet.SchedulerSlurm) }):
+		switch {
+		case !a.isUsed():
 			a.failure.Store(new(""))
 			due = time.Time{}
 		case time.Now().After(due):

@@ -229,9 +229,11 @@ func (h *head) joinWithClock(t *testing.T, at *head, ahead time.Duration) (set f
 }
 
 // backdateKeys restores the only controller of a cluster from a backup whose CA was made at a time.
+// It also adds the user mia, whose certificate has ten days left.
 func (h *head) backdateKeys(t *testing.T, made time.Time) {
 	t.Helper()
 	backup, dir := filepath.Join(h.site.dir, "backup"), t.TempDir()
+	h.samara(t, "user", "add", "mia", "--dir", filepath.Join(h.site.dir, "mia"))
 	h.samara(t, "backup", backup)
 	h.Kill()
 	h.execute(t, "tar", "-xf", backup, "-C", dir)
@@ -249,7 +251,12 @@ func (h *head) backdateKeys(t *testing.T, made time.Time) {
 	sealed, err := sealing.Seal(read("seal.key"), key, "ca-key")
 	must(t, err)
 	encode := base64.StdEncoding.EncodeToString
-	older := strings.NewReplacer(encode(cluster.CA), encode(ca), encode(cluster.CAKey), encode(sealed))
+	mia, _ := state.User("mia")
+	life := func(daysAgo int) string {
+		at := func(t time.Time) string { return t.AddDate(0, 0, -daysAgo).Format(time.RFC3339Nano) }
+		return fmt.Sprintf(`"issued":%q,"expires":%q`, at(mia.Certificates[0].Issued), at(mia.Certificates[0].Expires))
+	}
+	older := strings.NewReplacer(encode(cluster.CA), encode(ca), encode(cluster.CAKey), encode(sealed), life(0), life(80))
 	is := older.Replace(string(was))
 	sum := func(content []byte) []byte { return fmt.Appendf(nil, "%x", sha256.Sum256(content)) }
 	sums := bytes.Replace(read("SHA256SUMS"), sum(was), sum([]byte(is)), 1)
