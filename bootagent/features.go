@@ -157,6 +157,7 @@ func (a *agent) connectFeatures() {
 		manifest:      &a.manifest,
 		machine:       &a.machine,
 		requestReboot: a.reboots.request,
+		powerOff:      a.reboots.powerOff,
 	}
 	a.kubernetes = kubernetesWorker{
 		manifest:    &a.manifest,

@@ -24,6 +24,9 @@ import (
 // rebootCommand boots by the firmware, even if the site has loaded a kernel for kexec.
 const rebootCommand = "SYSTEMCTL_SKIP_AUTO_KEXEC=1 systemctl reboot"
 
+// powerOffCommand also works with another init than systemd.
+const powerOffCommand = "if [ -d /run/systemd/system ]; then systemctl poweroff; else poweroff; fi"
+
 // reboots knows whether the node is going down, and shuts it down. Its methods may be called from any goroutine.
 type reboots struct {
 	log        *slog.Logger
@@ -34,6 +37,7 @@ type reboots struct {
 	beginning     sync.Mutex  // is held while a reboot or an update of firmware begins, since each excludes the other
 	requested     atomic.Bool // is set when a controller has asked for a reboot
 	rebootsItself atomic.Bool // is set when a command on the node has begun one
+	askedOff      atomic.Bool // is set when a controller has asked for a power-off, unless that has failed
 	powersOff     atomic.Bool // is set when the init has begun to shut the node down for good
 }
 
@@ -45,7 +49,7 @@ func (r *reboots) addPowerOff(report *fleet.Report) { report.Health.PoweringOff 
 
 // isStopping reports whether the node shuts down or reboots. What it loses then is no fault.
 func (r *reboots) isStopping(ctx context.Context) bool {
-	return r.requested.Load() || r.machine.isStopping(ctx) || ctx.Err() != nil
+	return r.requested.Load() || r.askedOff.Load() || r.machine.isStopping(ctx) || ctx.Err() != nil
 }
 
 // isGoingDown is like isStopping, but stays true late in a reboot, when systemd no longer answers.
@@ -62,6 +66,27 @@ func (r *reboots) request() {
 		return
 	}
 	r.requested.Store(true)
+}
+
+// powerOff has the init shut the node down for good, and reports that once the init has accepted it. Unlike a reboot it
+// is never forced, since nothing may be able to switch the machine on again.
+func (r *reboots) powerOff(ctx context.Context) {
+	r.beginning.Lock()
+	begins := !r.isFlashing() && !r.requested.Load() && r.timeline.hasReached(fleet.PhaseBooted) && !r.askedOff.Swap(true)
+	r.beginning.Unlock()
+	if !begins {
+		return
+	}
+	r.log.Info("powering off, as a controller has asked")
+	if err := r.machine.runCommand(ctx, powerOffCommand, host.ShutdownTimeout); err != nil {
+		if _, powersOff := r.machine.shutdown(ctx); !powersOff { // the shutdown may have killed the command
+			r.log.Warn("cannot power off", "err", err)
+			r.askedOff.Store(false)
+			return
+		}
+	}
+	r.powersOff.Store(true)
+	r.timeline.NotifyNow()
 }
 
 // byFirmware ends the boot of a running image, in order if systemd runs. It returns only on failure.
@@ -154,6 +179,7 @@ func (r *reboots) watch(ctx context.Context) {
 		}
 		r.rebootsItself.Store(false)
 		r.powersOff.Store(false)
+		r.askedOff.Store(false)
 	}
 }
 

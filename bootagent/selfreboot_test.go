@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 func TestOnlyAJobThatStartsTheMachineAgainIsAReboot(t *testing.T) {
@@ -40,6 +42,39 @@ func TestARebootByACommandIsReportedAtOnce(t *testing.T) {
 			}
 			return
 		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
+func TestAPowerOffIsReportedOnceTheInitHasAcceptedIt(t *testing.T) {
+	const going = "412 poweroff.target start waiting"
+	for name, c := range map[string]struct {
+		phase            fleet.Phase
+		flashes, reboots bool
+		failure          error
+		jobs             string
+		commands         int // for two requests
+		reported         bool
+	}{
+		"accepted":               {phase: fleet.PhaseBooted, commands: 1, reported: true},
+		"refused":                {phase: fleet.PhaseBooted, failure: os.ErrPermission, commands: 2},
+		"killed by the shutdown": {phase: fleet.PhaseBooted, failure: os.ErrClosed, jobs: going, commands: 1, reported: true},
+		"during the boot":        {phase: fleet.PhaseImage},
+		"during a reboot":        {phase: fleet.PhaseBooted, reboots: true},
+		"during an update":       {phase: fleet.PhaseBooted, flashes: true},
+	} {
+		commands := 0
+		r := reboots{log: quietLog(), timeline: newTimeline(), isFlashing: func() bool { return c.flashes }}
+		r.machine = &machine{
+			systemctl:  func(context.Context, ...string) (string, error) { return c.jobs, nil },
+			runCommand: func(context.Context, string, time.Duration) error { commands++; return c.failure },
+		}
+		r.timeline.reach(c.phase, "")
+		r.requested.Store(c.reboots)
+		r.powerOff(t.Context())
+		r.powerOff(t.Context())
+		if got := reportOf(r.addPowerOff).Health.PoweringOff; got != c.reported || commands != c.commands {
+			t.Errorf("%s: got %d commands and the report %t, want %d and %t", name, commands, got, c.commands, c.reported)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -20,14 +21,15 @@ type wakeUpListener struct {
 	manifest      *fleet.Manifest
 	machine       *machine
 	requestReboot func()
+	powerOff      func(context.Context)
 
 	answersProbes atomic.Bool // is set once the port is open
 }
 
 func (l *wakeUpListener) addTo(r *fleet.Report) { r.AnswersProbes = l.answersProbes.Load() }
 
-// listen does what controllers ask for: it answers a probe, triggers a report, or has runReporter reboot the
-// node. Without such requests the node reports at intervals.
+// listen does what controllers ask for: it answers a probe, triggers a report, powers the node off, or has
+// runReporter reboot it. Without such requests the node reports at intervals.
 func (l *wakeUpListener) listen(ctx context.Context) {
 	at := net.UDPAddrFromAddrPort(netip.AddrPortFrom(l.manifest.Address.Addr(), l.manifest.SwarmPort))
 	conn, err := net.ListenUDP("udp", at)
@@ -40,6 +42,8 @@ func (l *wakeUpListener) listen(ctx context.Context) {
 	defer conn.Close()
 	l.answersProbes.Store(true)
 	var recent recentWakeUps
+	var poweringOff sync.WaitGroup // probes must be answered meanwhile
+	defer poweringOff.Wait()
 	for buffer := make([]byte, 64); ; {
 		n, from, err := conn.ReadFromUDPAddrPort(buffer)
 		if ctx.Err() != nil {
@@ -58,6 +62,10 @@ func (l *wakeUpListener) listen(ctx context.Context) {
 			if l.machine.owned {
 				l.requestReboot()
 				l.timeline.Notify()
+			}
+		case fleet.WakeUpPowerOff:
+			if l.machine.owned {
+				poweringOff.Go(func() { l.powerOff(ctx) })
 			}
 		case fleet.WakeUpReport:
 			l.timeline.Notify()

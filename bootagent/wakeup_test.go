@@ -26,6 +26,7 @@ func TestControllersWakeTheAgent(t *testing.T) {
 	_ = free.Close()
 	key := fleet.Cluster{IDKey: []byte("key")}.WakeKey("n1", "b1")
 	a.manifest = fleet.Manifest{Address: netip.MustParsePrefix("127.0.0.1/8"), SwarmPort: uint16(at.Port), WakeKey: key}
+	a.machine.owned, a.wakeUps.powerOff = true, func(context.Context) { a.timeline.Notify() }
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -66,6 +67,9 @@ func TestControllersWakeTheAgent(t *testing.T) {
 	}
 	if !woken(fleet.NewWakeUp(key, fleet.WakeUpReport, now.Add(-time.Hour)), time.Minute) {
 		t.Error("a controller whose clock is behind that of another does not wake the agent")
+	}
+	if !woken(fleet.NewWakeUp(key, fleet.WakeUpPowerOff, now.Add(time.Minute)), time.Minute) {
+		t.Error("a request to power off is not passed on")
 	}
 	probe, answer := fleet.NewProbe(key, 7), make([]byte, 64)
 	_, _ = conn.Write(probe)
