@@ -33,7 +33,25 @@ type Machine struct {
 	// OnlyIfOn makes Cycle and Reset fail with power.ErrFoundOff, instead of switching on a machine that is off.
 	OnlyIfOn bool
 
+	// Logins, unless it is nil, gets the result of each login. If no person has asked for the request, Unattended keeps
+	// it from sending a password that the BMC has refused before.
+	Logins     LoginLog
+	Unattended bool
+
 	Dial func(ctx context.Context, network, address string) (net.Conn, error) // replaces TCP for Redfish in tests
+}
+
+// A LoginLog remembers the results of logins by Redfish and IPMI. Its methods are safe for concurrent use.
+type LoginLog interface {
+	RecordLogin(m Machine, err error)
+	IsRefused(m Machine) bool
+}
+
+// RecordLogin passes the result of a login to m.Logins.
+func (m Machine) RecordLogin(err error) {
+	if m.Logins != nil {
+		m.Logins.RecordLogin(m, err)
+	}
 }
 
 // BootsOverIPv6 reports whether the machine boots on an IPv6 network.
@@ -107,8 +125,12 @@ func (m Machine) CheckAddress() error {
 	return nil
 }
 
-// CheckLogin returns an error if the settings lack the address or the user for a login.
+// CheckLogin returns an error if the settings lack the address or the user for a login, or if the login could
+// lock the account: see Unattended.
 func (m Machine) CheckLogin() error {
+	if m.Unattended && m.Logins != nil && m.Logins.IsRefused(m) {
+		return Errorf("%w; to try the same again: samara power check %s", RejectedError(m), m.Name())
+	}
 	if err := m.CheckAddress(); err != nil || m.BMC.User != "" {
 		return err
 	}

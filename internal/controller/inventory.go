@@ -37,6 +37,7 @@ const (
 // openInventory loads the inventory that this controller has saved.
 func (s *services) openInventory(cluster fleet.Cluster) error {
 	s.inventory = inventory.NewStore(s.state, time.Now)
+	s.inventory.Present = s.journal.Present
 	path := s.dir.path(inventoryName)
 	file, err := os.Open(path)
 	if err == nil {
@@ -91,7 +92,7 @@ func (s *services) fetchReadings(ctx context.Context, peer peerStatus) {
 		limited, cancel := context.WithTimeout(ctx, readingsTimeout)
 		page, err := s.peers.client.Readings(limited, peer.address(), stored.(string))
 		cancel()
-		if err != nil || len(page.Readings) == 0 {
+		if err != nil || len(page.Readings)+len(page.Contacts) == 0 {
 			return
 		}
 		s.inventory.Merge(page.Batch)

@@ -383,7 +383,7 @@ func (s *services) openMonitor(fleet.Cluster) error {
 // openMachines creates what acts on the machines of nodes.
 func (s *services) openMachines(fleet.Cluster) error {
 	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
-	power.Source = s.addressFor
+	power.Source, power.Logins = s.addressFor, s.inventory
 	s.handle(power)
 	s.run("firmware", power.Run)
 	waves := &machines.WaveRecorder{Journal: s.journal}
@@ -396,6 +396,7 @@ func (s *services) openMachines(fleet.Cluster) error {
 		Lost:   s.peers.lost,
 		Client: s.peer.PeerClient,
 		Events: s.events,
+		Logins: s.inventory,
 		Logger: s.Logger,
 
 		Panicked: func(node, reason string) {

@@ -52,6 +52,7 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 		f.Self, f.Controllers = v.from.Controllers()
 	}
 	f.Unknown, f.Schedulers = v.UnknownMachines(), read(v.from.Schedulers)
+	f.BMCFaults = v.from.Inventory.BMCFaults()
 	f.Self.Loaders = v.missingLoaders(state, nodes.SecureBoot)
 	f.Self.Revoked, f.Self.Modules = v.secureBootObstacles(state, nodes.SecureBoot)
 	if v.from.Notifier != nil {

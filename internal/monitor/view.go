@@ -198,6 +198,7 @@ func (v *View) OperationsWith(state fleet.State, latest map[string]fleet.Boot) r
 		Ran:            v.LastImage,
 		Now:            v.from.Now(),
 		Machines:       v.from.Inventory.Machine,
+		BMCFault:       v.from.Inventory.BMCFault,
 		Precedence:     v.PrecedenceOf,
 		Epoch:          v.Epoch(),
 		SchedulerWaits: read(v.from.SchedulerWaits),

@@ -39,7 +39,7 @@ func Open(ctx context.Context, m bmc.Machine, o bmc.ConsoleOptions) (io.ReadWrit
 	if route.ssh {
 		return openSSH(ctx, m, route, o)
 	}
-	m.BMC.Port = route.port
+	m.BMC.Port, m.Logins = route.port, nil // a failure of IPMI says nothing about Redfish
 	return ipmi.OpenSOL(ctx, m, o)
 }
 

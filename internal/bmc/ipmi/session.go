@@ -53,7 +53,8 @@ var (
 
 // Open logs in with the highest privilege that the user has: by IPMI 2.0 with SHA-256 if the BMC has it, or else
 // with SHA-1; by IPMI 1.5 if the settings say so. A wrong password is tried once, since BMCs lock users out.
-func Open(ctx context.Context, m bmc.Machine) (*Session, error) {
+func Open(ctx context.Context, m bmc.Machine) (_ *Session, err error) {
+	defer func() { m.RecordLogin(err) }()
 	suites := []types.CipherSuiteID{types.CipherSuiteID17, types.CipherSuiteID3}
 	if m.BMC.Driver == fleet.BMCLAN {
 		suites = suites[:1]

@@ -57,6 +57,11 @@ func (s *Switch) Check(ctx context.Context, machines []bmc.Machine, finished fun
 	})
 }
 
+// LogIn logs in to the BMC of a machine, and out again. Machine.Logins gets the result.
+func (s *Switch) LogIn(ctx context.Context, m bmc.Machine) {
+	_ = s.inspect(ctx, m, func(context.Context, connection) error { return nil })
+}
+
 // clean makes the texts printable.
 func (c *Check) clean() {
 	for _, text := range []*string{&c.BMC, &c.System, &c.Reason, &c.Boot, &c.Console} {

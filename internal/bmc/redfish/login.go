@@ -21,6 +21,7 @@ func Open(ctx context.Context, m bmc.Machine, compareMACs bool) (*Session, error
 func openBy(ctx context.Context, t http.RoundTripper, m bmc.Machine, compareMACs bool) (*Session, error) {
 	r := &Session{Machine: m, transport: t}
 	err := r.logIn(ctx)
+	m.RecordLogin(err)
 	if err != nil {
 		return nil, err
 	}

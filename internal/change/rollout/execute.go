@@ -48,6 +48,10 @@ type attempt struct {
 	// before the leader looks at it again.
 	willDrain bool
 
+	agentAsked time.Time // when its agent was last asked to power it off
+	goingOff   bool      // it was in Actions.PoweringOff
+	silent     time.Time // since when it has been silent after that
+
 	isEarly   bool // a profile that it needs for its boot is not ready; see Veto
 	withdrawn bool // Veto has stopped its last request
 
@@ -85,6 +89,9 @@ type Actions struct {
 	Look   []string                  // nodes whose BMCs to ask whether they are on; Looked must follow for each
 	Step   *fleet.StepRollout        // to propose; nil if nothing changes
 
+	PowerOff    []string // nodes whose agents to ask for a shutdown, after Veto
+	PoweringOff []string // nodes whose agents have begun one, which is to be recorded
+
 	// OnlyIfOn has the nodes of Switch whose restart must not switch them on. Somebody may have pressed the button of
 	// such a machine, and have their hands in it.
 	OnlyIfOn map[string]bool
@@ -99,6 +106,9 @@ type Actions struct {
 func (a Actions) Spares(node string, mayHaveMissed bool) bool {
 	return a.once || !a.again[node] && mayHaveMissed
 }
+
+// IsUnattended reports whether the request for a node is a retry or part of a repair: see bmc.Machine.Unattended.
+func (a Actions) IsUnattended(node string) bool { return a.once || a.again[node] }
 
 // Switched records the result of an action.
 func (r *Run) Switched(a power.Action, result power.Result, now time.Time) {

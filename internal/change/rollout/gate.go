@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -57,7 +56,8 @@ func (t *turn) recheck(node string, wave int) outcome {
 // operationGate is the gate of an operation that has nothing to prove.
 func (t *turn) operationGate(step *fleet.StepRollout) *fleet.StepRollout {
 	if step != nil && step.State == fleet.RolloutDone {
-		step.Reason = cmp.Or(t.foreignDrains(), t.switchedOnAgain())
+		notes := []string{t.foreignDrains(), t.switchedOnAgain(), t.unconfirmedOff()}
+		step.Reason = strings.Join(slices.DeleteFunc(notes, func(note string) bool { return note == "" }), "; ")
 	}
 	return step
 }

@@ -293,7 +293,10 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	warnings = append(warnings, lineAbout(dead, "shown as dead, so they need no drain; "+
 		"if they are only cut off from the network, their jobs may be lost"+
 		reasonIf(boots(plan), "; if they are off, this switches them on"))...)
-	warnings = append(warnings, lineAbout(unreachable, "no BMC address, so they cannot be switched")...)
+	warnings = append(warnings, lineAbout(unreachable, "no BMC address, so they cannot be switched"+byAgents(plan))...)
+	if switches {
+		warnings = append(warnings, c.warnOfBMCFaults(plan, nodes)...)
+	}
 	warnings = append(warnings, c.warnOfLocalBoots(plan, nodes)...)
 	if slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool { return s.Stops() || s.Restarts() }) {
 		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)

@@ -324,13 +324,15 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 			redfish => -
 			set bmc.template= => c1: no BMC address, so they cannot be switched
 			set bmc.template= bmc.driver=wol => -
+			bmc-fault => c1: at the last check, no answer from its BMC
 			reboot => -
 			cluster-stop => * is stopping the cluster*abort cluster-stop | c1: operation cluster-stop is still *
 			cluster-stop, paused => * stops the cluster*--no-power | c1: operation cluster-stop is still *
 			firmware, in flash, in skipped => -
 		ask purpose=power-off:
 			maintenance => -
-			slurm, set bmc.template= => c1: no BMC address*
+			slurm, set bmc.template= => c1: no BMC address*; their agents are asked to shut them down*
+			slurm, bmc-fault => c1: at the last check, no answer from its BMC; their agents are asked *
 			slurm, reboot => c1: this ends their part *
 		ask purpose=maintenance-start reason=fan, slurm, reboot => c1: this ends their part *
 		ask purpose=maintenance-end, c[1-2] maintenance => -

@@ -82,6 +82,8 @@ type Cluster struct {
 
 	// Machines has the inventory. It may be nil.
 	Machines inventory.Machines
+	// BMCFault is inventory.Store.BMCFault. It may be nil.
+	BMCFault func(fleet.Node) string
 
 	// Precedence is observe.Journal.PrecedenceOf. It may be nil.
 	Precedence func(node string, logged time.Time) observe.Precedence

@@ -2,6 +2,8 @@ package rollout
 
 import (
 	"cmp"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -15,6 +17,15 @@ import (
 // headStart is how long a new leader leaves the machines that are already shutting down. Their BMCs would otherwise
 // take the places in the queue from those that the last leader has not reached.
 const headStart = 3 * time.Second
+
+const (
+	// bmcPatience is how long a BMC has to accept a shutdown before the node's agent is asked too.
+	bmcPatience = 30 * time.Second
+
+	// offAfter is how long a node must stay silent after its agent has reported a shutdown. Its network stops when it
+	// has left all file servers, so the rest of its shutdown needs no other node.
+	offAfter = 30 * time.Second
+)
 
 func rebootKind() Kind {
 	return Kind{
@@ -69,7 +80,8 @@ func powerOffKind() Kind {
 	}
 }
 
-// followStop switches a machine off. Its BMC's answer is the proof, since a node is silent long before it is off.
+// followStop switches a machine off. Its BMC's answer is the proof, since a node is silent long before it is off. For
+// a BMC that gives none, see followAgentStop.
 func (t *turn) followStop(n subject) outcome {
 	if n.tries == 0 {
 		n.hung = n.own && !nodestate.IsAlive(n.boot, t.Now) && !n.BootsLocally()
@@ -77,6 +89,9 @@ func (t *turn) followStop(n subject) outcome {
 	action := power.Soft
 	if n.stage == fleet.StageOff || t.isLate(n) || n.hung && n.tries > 0 {
 		action = power.Off
+	}
+	if o, decides := t.followAgentStop(n); decides {
+		return o
 	}
 	switch {
 	case n.isAsking():
@@ -89,16 +104,93 @@ func (t *turn) followStop(n subject) outcome {
 		return fail("it has not shut down within %s, and keeps its power since it may be writing to its disks; "+
 			"to cut the power: samara power off %s", t.one.Timeout, n.Name)
 	case n.failures == 0 || t.Now.Sub(n.asked) > retryPause:
-		if t.lacksOwnDrain(n) && nodestate.MayHaveJobs(n.boot) && !n.boot.Health.PoweringOff {
-			if o := t.drained(n); o.verdict != complete {
-				n.waited, n.hung = t.Now, false
-				return o
-			}
+		if o := t.drainedForStop(n); o.verdict != complete {
+			return o
 		}
 		t.ask(n, action)
 	}
-	t.noteRefusal(n, "off")
+	awaitsAgent := n.failures == 1 && !n.agentAsked.IsZero() && t.Now.Sub(n.asked) < wakeInterval
+	if !awaitsAgent && !n.goingOff {
+		t.noteRefusal(n, "off")
+	}
 	return outcome{}
+}
+
+// drainedForStop returns complete unless a node may have got jobs since its stage of the drain.
+func (t *turn) drainedForStop(n subject) outcome {
+	if !t.lacksOwnDrain(n) || !nodestate.MayHaveJobs(n.boot) || n.boot.Health.PoweringOff {
+		return outcome{verdict: complete}
+	}
+	o := t.drained(n)
+	if o.verdict != complete {
+		n.waited, n.hung = t.Now, false
+	}
+	return o
+}
+
+// followAgentStop has the agent shut down a node whose BMC fails. Silence alone proves nothing, so the node counts as
+// off only if its agent has reported the shutdown before. Unless it decides, the BMC is still to be tried.
+func (t *turn) followAgentStop(n subject) (_ outcome, decides bool) {
+	b := n.boot
+	fails := n.failures > 0 && n.stuck != "" && n.result == "" || t.bmcFault(n.Node) != ""
+	hangs := n.isAsking() && t.Now.Sub(n.since) > bmcPatience && !b.ShuttingDown
+	if n.stage != fleet.StageShutdown || !fails && !hangs && n.agentAsked.IsZero() {
+		return outcome{}, false
+	}
+	if !b.Health.PoweringOff {
+		if (fails || hangs) && nodestate.HasAgent(b, t.Now) && nodestate.IsUp(b, t.Now) &&
+			t.Now.Sub(n.agentAsked) >= wakeInterval && t.drainedForStop(n).verdict == complete {
+			t.due.PowerOff, n.agentAsked = append(t.due.PowerOff, n.Name), t.Now
+		}
+		n.goingOff, n.silent = false, time.Time{}
+		return outcome{}, false
+	}
+	if !n.goingOff {
+		t.due.PoweringOff, n.goingOff = append(t.due.PoweringOff, n.Name), true
+	}
+	if nodestate.IsAlive(b, t.Now) {
+		n.silent = time.Time{}
+	} else if n.silent = cmp.Or(n.silent, t.Now); fails && t.Now.Sub(n.silent) >= offAfter {
+		return outcome{verdict: complete}, true
+	}
+	return outcome{}, fails && n.failures >= maxTries && (!t.isLate(n) || !n.silent.IsZero())
+}
+
+// unconfirmedOff names the nodes of an operation that only their agents have shut down.
+func (t *turn) unconfirmedOff() string {
+	nodes := filter(t.one.Reached(), func(node string) bool {
+		isDone := cmp.Or(t.stages[node], t.one.Progress[node].Stage) == fleet.StageDone
+		return stops(t.one) && isDone && t.Latest[node].Health.PoweringOff && !t.precedenceOf(node, t.one.Started).IsOff
+	})
+	return reasonIf(len(nodes) > 0, fleet.FoldNames(nodes)+": shut down by their agents; no BMC has confirmed "+
+		"that their power is off, and without one they cannot be switched on remotely")
+}
+
+func (c Cluster) bmcFault(n fleet.Node) string {
+	if c.BMCFault == nil {
+		return ""
+	}
+	return c.BMCFault(n)
+}
+
+// byAgents returns what a plan does to nodes without a working BMC, to be added to a warning about them.
+func byAgents(plan fleet.Rollout) string {
+	return reasonIf(slices.Contains(plan.Stages, fleet.StageShutdown),
+		"; their agents are asked to shut them down, and then they cannot be switched on remotely")
+}
+
+// warnOfBMCFaults returns a warning for each reason why the BMCs of some nodes cannot be used.
+func (c Cluster) warnOfBMCFaults(plan fleet.Rollout, nodes []string) (warnings []string) {
+	byFault := map[string][]string{}
+	for n := range nodestate.Resolve(c.State, nodes) {
+		if what, _, _ := strings.Cut(c.bmcFault(n), "; "); what != "" {
+			byFault[what] = append(byFault[what], n.Name)
+		}
+	}
+	for _, w := range byReason(byFault) {
+		warnings = append(warnings, lineAbout(w.Nodes, "at the last check, "+w.Reason+byAgents(plan))...)
+	}
+	return warnings
 }
 
 // noteRefusal shows why the last request to switch a machine has failed, while there are tries left.

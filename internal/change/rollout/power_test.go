@@ -8,7 +8,7 @@ func TestAMachineIsShutDownBeforeItsPowerIsCut(t *testing.T) {
 		power-off, in shutdown:
 			=> soft c1
 			turn => c1 to done | done
-			hang, after 1m => -
+			hang, after 30s => -
 			dies => soft c1
 		power-off, in shutdown, answer state=on error=slow:
 			after 1s 1s 1s => soft c1
@@ -18,10 +18,40 @@ func TestAMachineIsShutDownBeforeItsPowerIsCut(t *testing.T) {
 			turn, dies => soft c1
 			dies, elect, turn => soft c1
 		power-off, in shutdown, answer error=500:
-			after 15s => obstacle: c1 cannot be switched off so far: 500
-			after 16s 16s => soft c1 | obstacle: *
+			after 15s => agent c1 | obstacle: c1 cannot be switched off so far: 500
+			after 16s 16s => soft c1 | agent c1 | obstacle: *
 			after 16s 16s 1s => c1 fails: it cannot be switched off: 500 | done
 		power-off stages=off, in off, answer state=on error=500, after 1s => obstacle: *
+	`)
+}
+
+func TestTheAgentShutsDownAMachineWhoseBMCFails(t *testing.T) {
+	play(t, nextTurn, `
+		power-off, in shutdown, answer error=500:
+			=> soft c1
+			after 1s => agent c1
+			after 1s 1s => -
+			after 1s 16s => soft c1 | agent c1 | obstacle: *
+			after 1s, dies, after 16s 16s 16s => c1 fails: it cannot be switched off: 500 | done
+			after 1s 16s 16s 1s => c1 fails: it cannot be switched off: 500 | done
+		power-off, in shutdown, answer error=500, after 1s 1s, health powering_off:
+			=> going off c1
+			after 16s 16s 16s 5m => -
+			after 16s 16s 16s 10m => c1 fails: it cannot be switched off: 500 | done
+			dies, after 29s => soft c1
+			dies, after 30s => c1 to done | done: c1: shut down by their agents; no BMC has confirmed *
+			dies, elect, after 1s 30s => c1 to done | done: c1: shut down *
+			answer, after 16s 1s, off => c1 to done | done
+		power-off, in shutdown, hang:
+			after 30s => -
+			after 31s => agent c1
+			stopping, after 31s => -
+			health powering_off, stopping, dies, after 1s 5m => -
+			bmc-fault => soft c1 | agent c1
+			bmc-fault, health powering_off, dies, after 30s => c1 to done | done: c1: shut down *
+		power-off stages=off, in off, answer error=500, after 1s => obstacle: *
+		set drain=wait, power-off, in shutdown, bmc-fault, health withdrawal=draining => -
+		set drain=wait, power-off, in shutdown, bmc-fault, health withdrawal=drained => soft c1 | agent c1
 	`)
 }
 

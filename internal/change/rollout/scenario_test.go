@@ -62,6 +62,7 @@ type scenario struct {
 	offSince map[string]time.Time    // when mia has ordered a power-off
 	earlier  map[string][]fleet.Boot // the latest first
 	pending  map[string]map[string]string
+	faults   map[string]string // of BMCs
 }
 
 func newScenario(t *testing.T) *scenario {
@@ -72,13 +73,18 @@ func newScenario(t *testing.T) *scenario {
 		offSince: map[string]time.Time{},
 		earlier:  map[string][]fleet.Boot{},
 		pending:  map[string]map[string]string{},
+		faults:   map[string]string{},
 	}
 	s.Now, s.Latest, s.Broken = time.Now().UTC(), map[string]fleet.Boot{}, map[string]string{}
 	s.Scheduled = scheduler.View{Nodes: map[string]scheduler.Node{}, Unknown: map[string]bool{}}
 	s.Precedence = func(node string, at time.Time) observe.Precedence {
 		off := s.offSince[node]
-		return observe.Precedence{At: at, OffBy: reasonIf(off.After(at), "mia"), BootedSince: s.Latest[node].After(off)}
+		return observe.Precedence{
+			At: at, OffBy: reasonIf(off.After(at), "mia"), BootedSince: s.Latest[node].After(off),
+			IsOff: !s.Latest[node].PoweredOff.IsZero(),
+		}
 	}
+	s.BMCFault = func(n fleet.Node) string { return s.faults[n.Name] }
 	s.Machines = func(node string) inventory.Machine {
 		return inventory.Machine{BMC: inventory.Reading{Pending: s.pending[node]}}
 	}
@@ -200,6 +206,8 @@ func (s *scenario) changeNode(node, verb string, args []string) (known bool) {
 		s.mute[node] = true
 	case "ordered-off":
 		s.offSince[node] = s.Now
+	case "bmc-fault":
+		s.faults[node] = "no answer from its BMC; check it"
 	case "pending":
 		s.pending[node] = map[string]string{"NUMA": "Off"}
 	case "seen": // by its scheduler
@@ -434,7 +442,8 @@ func nextTurn(s *scenario) (lines []string) {
 			}
 		}
 	}
-	lines = append(lines, labelled("wake", due.Wake))
+	lines = append(lines, labelled("wake", due.Wake), labelled("agent", due.PowerOff),
+		labelled("going off", due.PoweringOff))
 	if step := due.Step; step != nil {
 		if s.apply(*step); step.Begin > 0 {
 			run.TakeWave(true, s.Now)

@@ -40,6 +40,7 @@ type ConsolesConfig struct {
 	Lost   func() []netip.Addr       // returns all addresses of the controllers that are not
 	Client *api.PeerClient
 	Events *events.Log
+	Logins bmc.LoginLog
 	Logger *slog.Logger
 
 	Panicked func(node, reason string) // called when a console shows a kernel panic
@@ -123,7 +124,7 @@ func (c *Consoles) update(state fleet.State, live []fleet.Controller) {
 		if _, exists := state.Node(name); !exists || console.Owner(state, live, name).ID != c.Self.ID {
 			c.end(name, h)
 		} else {
-			h.SetMachine(bmc.MachineOf(state, name))
+			h.SetMachine(c.machineOf(state, name))
 			h.always = false
 		}
 	}
@@ -173,6 +174,13 @@ func controlAddress(c fleet.Controller) string {
 	return netip.AddrPortFrom(c.Address, c.Ports.Control).String()
 }
 
+// machineOf returns the machine of a console, which connects again by itself.
+func (c *Consoles) machineOf(state fleet.State, node string) bmc.Machine {
+	m := bmc.MachineOf(state, node)
+	m.Logins, m.Unattended = c.Logins, true
+	return m
+}
+
 func (c *Consoles) logDir(node string) string { return filepath.Join(c.Dir, "log", node) }
 
 // hold returns the console of a node, which it starts if need be. The caller holds c.mu.
@@ -185,7 +193,7 @@ func (c *Consoles) hold(state fleet.State, node string) (*heldConsole, error) {
 		return nil, err
 	}
 	h := &heldConsole{Console: console.New(console.Config{
-		Controller: c.Self.ID, Machine: bmc.MachineOf(state, node), Log: log, Slots: c.slots,
+		Controller: c.Self.ID, Machine: c.machineOf(state, node), Log: log, Slots: c.slots,
 		Options:   bmc.ConsoleOptions{TakeOver: c.isStale, HostKeys: filepath.Join(c.Dir, "hostkeys")},
 		Panicked:  func(reason string) { c.Panicked(node, reason) },
 		LogFailed: func(err error) { c.Logger.Error("cannot write the log of a console", "node", node, "err", err) },

@@ -37,6 +37,11 @@ const (
 	// partsPatience is how long a rollout waits for the parts of a node that is ready. Another controller may have them.
 	partsPatience = 5 * time.Second
 
+	// A new leader checks no BMC for checkDelay, so that it has the logins of the other controllers, and so that a
+	// person has time to set up a new cluster.
+	checkDelay = 15 * time.Minute
+	maxChecks  = 8 // at a time
+
 	maxChangeEvents = 8 // for one reading; a new board changes every part
 )
 
@@ -80,16 +85,22 @@ func (h *Hardware) record(node string, changes []inventory.Change) {
 // read asks the BMC of a node, and stores the result. The error says why it has not read everything that the BMC
 // offers, or why it has read nothing.
 func (h *Hardware) read(ctx context.Context, node string, scope hwinventory.Scope) error {
-	state := h.Store.State()
-	n, err := state.Resolve(node)
+	return h.readMachine(ctx, h.Power.unattended(node), scope)
+}
+
+// readMachine is read for a machine that may be attended.
+func (h *Hardware) readMachine(ctx context.Context, m bmc.Machine, scope hwinventory.Scope) error {
+	node := m.Node
+	n, err := h.Store.State().Resolve(node)
 	if err != nil {
 		return err
 	}
+	n.BMC = m.BMC // the state may have changed since
 	if !inventory.IsReadable(n.BMC) {
 		return errNotReadable
 	}
 	q := inventory.NewRequest(n, h.Inventory.Machine(node), h.Power.journal.Present(node), scope)
-	found, err := hwinventory.Read(ctx, h.Power.pacer, &h.registries, bmc.MachineOf(state, node), scope)
+	found, err := hwinventory.Read(ctx, h.Power.pacer, &h.registries, m, scope)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -131,7 +142,11 @@ func (h *Hardware) refreshOnLeader(
 func (h *Hardware) refresh(
 	ctx context.Context, r api.RefreshHardwareRequest, progress func(api.Progress),
 ) ([]power.Result, error) {
-	read := func(node string) power.Result { return resultOf(node, "", h.read(ctx, node, hwinventory.Everything)) }
+	read := func(node string) power.Result {
+		m := h.Power.unattended(node)
+		m.Unattended = false
+		return resultOf(node, "", h.readMachine(ctx, m, hwinventory.Everything))
+	}
 	return forEachNode(r.Nodes, read, countMachines[power.Result]("read", len(r.Nodes), progress)), ctx.Err()
 }
 
@@ -142,8 +157,33 @@ func (h *Hardware) Run(ctx context.Context) error {
 		var polling sync.WaitGroup
 		polling.Go(func() { h.poll(term, hwinventory.BIOSOnly, 0, 0) })
 		polling.Go(func() { h.poll(term, hwinventory.Everything, surveyDelay, surveyGap) })
+		polling.Go(func() { h.checkBMCs(term, h.Power.switches.LogIn) })
 		polling.Wait()
 	})
+}
+
+// checkBMCs logs in to the BMCs whose checks are due, one after the other. The inventory gets the results.
+func (h *Hardware) checkBMCs(ctx context.Context, logIn func(context.Context, bmc.Machine)) {
+	var checking errgroup.Group
+	defer func() { _ = checking.Wait() }() // no check returns an error
+	checking.SetLimit(maxChecks)
+	var asked sync.Map // the nodes that are being checked
+	isBusy := func(node string) bool {
+		_, isAsked := asked.Load(node)
+		return isAsked || rollout.WhyProtected(h.Store.State(), node, h.Power.journal.Present(node), time.Now()) != ""
+	}
+	for node, gap := "", checkDelay; retry.Sleep(ctx, gap) == nil; {
+		if node, gap = h.Inventory.NextCheck(isBusy); node == "" {
+			continue
+		}
+		m := h.Power.unattended(node)
+		asked.Store(m.Node, true)
+		checking.Go(func() error {
+			defer asked.Delete(m.Node)
+			logIn(ctx, m)
+			return nil
+		})
+	}
 }
 
 // poll reads with a scope the BMCs that have been due for a delay, and leaves a gap between two of them.
@@ -230,7 +270,7 @@ func (h *Hardware) Update(
 }
 
 func (h *Hardware) writeBIOS(ctx context.Context, node string, c fleet.UpdateChange) power.Result {
-	needsReboot, err := bios.Write(ctx, h.Power.pacer, &h.registries, bmc.MachineOf(h.Store.State(), node), c.From, c.To)
+	needsReboot, err := bios.Write(ctx, h.Power.pacer, &h.registries, h.Power.unattended(node), c.From, c.To)
 	// The inventory must show what is pending now, in case the reboot never comes. It also gets the cause of a refusal.
 	_ = h.read(ctx, node, hwinventory.BIOSOnly)
 	switch {

@@ -53,6 +53,7 @@ func (m *Power) wakeByUDP(state fleet.State, boots []fleet.Boot, w fleet.WakeUp)
 // Power switches the machines of nodes on and off, and reboots nodes.
 type Power struct {
 	Source agentreport.Source // of wake-ups
+	Logins bmc.LoginLog       // may be nil
 
 	env        Environment
 	state      func() fleet.State
@@ -200,9 +201,18 @@ func (m *Power) act(
 func (m *Power) machinesOf(state fleet.State, nodes []string) []bmc.Machine {
 	var all []bmc.Machine
 	for _, name := range nodes {
-		all = append(all, bmc.MachineToBoot(state, name, m.journal.BootMode(name), m.journal.LastImage, m.loaderURL))
+		machine := bmc.MachineToBoot(state, name, m.journal.BootMode(name), m.journal.LastImage, m.loaderURL)
+		machine.Logins = m.Logins
+		all = append(all, machine)
 	}
 	return all
+}
+
+// unattended returns the machine of a node for a request that no person has asked for.
+func (m *Power) unattended(node string) bmc.Machine {
+	machine := bmc.MachineOf(m.state(), node)
+	machine.Logins, machine.Unattended = m.Logins, true
+	return machine
 }
 
 // rebootTimeout is how long a running node has to say that it reboots, after the last other one did. Then its BMC does it.

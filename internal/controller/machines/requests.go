@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // This file sends the requests of operations to agents and BMCs, and tells operations of the orders of people.
@@ -47,7 +48,7 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 	if len(nodes) == 0 {
 		return
 	}
-	g := guards{veto: veto, onlyIfOn: due.OnlyIfOn}
+	g := guards{veto: veto, onlyIfOn: due.OnlyIfOn, unattended: due.IsUnattended}
 	g.spare = func(node string) bool { return due.Spares(node, r.MayHaveMissed(began)) }
 	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
 		if a != api.PowerReboot {
@@ -71,6 +72,8 @@ type guards struct {
 	veto     func(node string) error // is asked before each request
 	spare    func(node string) bool  // see rollout.Actions.Spares
 	onlyIfOn map[string]bool         // see bmc.Machine.OnlyIfOn
+
+	unattended func(node string) bool // see bmc.Machine.Unattended; nil is false
 }
 
 // apply gives the guards to machines, and returns those.
@@ -78,6 +81,7 @@ func (g guards) apply(machines []bmc.Machine) []bmc.Machine {
 	for i, m := range machines {
 		machines[i].Veto = func() error { return g.veto(m.Node) }
 		machines[i].OnlyIfOn = g.onlyIfOn[m.Node]
+		machines[i].Unattended = g.unattended != nil && g.unattended(m.Node)
 	}
 	return machines
 }
@@ -85,7 +89,30 @@ func (g guards) apply(machines []bmc.Machine) []bmc.Machine {
 // look asks the BMCs of nodes for an operation whether their machines are on.
 func (r *Rollouts) look(w *run, nodes []string) {
 	looked := func(result power.Result) { w.Looked(result, r.now()) }
-	r.machines.env.Switch(w.ctx, r.machines.machinesOf(r.log.State(), nodes), power.Status, looked)
+	var machines []bmc.Machine
+	for _, node := range nodes {
+		machines = append(machines, r.machines.unattended(node))
+	}
+	r.machines.env.Switch(w.ctx, machines, power.Status, looked)
+}
+
+// powerOffByAgents carries out the actions PowerOff and PoweringOff of an operation. latest has the boots to end.
+func (r *Rollouts) powerOffByAgents(w *run, of fleet.Rollout, due rollout.Actions, latest map[string]fleet.Boot) {
+	state := r.log.State()
+	allowed, _ := r.machines.unprotected(state, due.PowerOff)
+	for _, node := range allowed {
+		if w.Veto(of, node, r.clusterOf(node)) == nil {
+			_ = r.machines.env.Wake(state, []fleet.Boot{latest[node]}, fleet.WakeUpPowerOff) // it is asked again
+		}
+	}
+	for _, node := range due.PoweringOff {
+		r.machines.journal.RecordShutdown(latest[node].MAC, of.Author)
+	}
+	if len(due.PoweringOff) > 0 {
+		e := rolloutEvent(of, events.KindPower, "shutdown without the BMC")
+		e.Nodes, e.Code, e.Data = events.Fold(due.PoweringOff), string(power.Soft), events.Observed
+		r.machines.record.log.Record(e)
+	}
 }
 
 // clusterOf returns the present state, with all that is known of some nodes.

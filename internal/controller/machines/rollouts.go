@@ -254,6 +254,7 @@ func (r *Rollouts) turn(leading context.Context, name string, start func(func())
 	for _, action := range slices.Sorted(maps.Keys(due.Switch)) {
 		start(func() { r.act(w, one, action, due, c.Latest) })
 	}
+	r.powerOffByAgents(w, one, due, c.Latest)
 	if len(due.Look) > 0 {
 		start(func() { r.look(w, due.Look) })
 	}

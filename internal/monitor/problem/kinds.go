@@ -25,6 +25,7 @@ type Facts struct {
 	Unknown     []fleet.UnknownMachine
 	Webhooks    []FailingWebhook
 	Schedulers  scheduler.Statuses
+	BMCFaults   map[string]string // see inventory.Store.BMCFaults
 	Survey      Survey
 
 	Crashes map[string]time.Time // see observe.Journal.Crashes; only Monitor.Events reads it
@@ -103,6 +104,8 @@ func Kinds() []Kind {
 		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years, or from the future.", everywhere, keysOld},
+		{"credential-expiring", Warning, "A user's certificate or a scheduler's token expires within two weeks.", byAnswer,
+			credentialExpiring},
 		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, paused(fleet.ObjectRollout)},
 		{"rollout-blocked", Warning, "A rollout waits, and none of its canaries runs.", everywhere, rolloutBlocked},
 		{"rollout-rolled-back", Warning, "A rollout was rolled back in the last day.", everywhere, rolloutRolledBack},
@@ -153,6 +156,8 @@ func Kinds() []Kind {
 			nodes(nodestate.DiskFallback, fixFallback, reboot)},
 		{"bmc-failed", Warning, "A node cannot configure its BMC.", byNode,
 			nodes(nodestate.BMCFailed, fixBMC, reboot, leaveBMC)},
+		{"bmc-unusable", Warning, "A BMC does not answer, refuses the password, or has another certificate.", everywhere,
+			bmcUnusable},
 		{"baseline-mismatch", Warning, "A machine has other firmware or BIOS settings than its baseline.", everywhere,
 			baselineMismatch},
 		{"baseline-unchecked", Warning, "A part of a running node's baseline cannot be compared.", byNode,

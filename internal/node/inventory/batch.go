@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/internal/bmc/bios"
@@ -21,6 +22,7 @@ type Batch struct {
 	Parts      map[string]partList          `json:"parts,omitempty"`
 	Settings   map[string]map[string]string `json:"settings,omitempty"`
 	Registries map[string]bios.Registry     `json:"registries,omitempty"`
+	Contacts   map[string]contact           `json:"contacts,omitempty"`
 }
 
 // A record is a reading with the keys of its shared values in a Batch.
@@ -64,6 +66,18 @@ func (s *Store) changedAfter(changes uint64) (changed []entry) {
 	return changed
 }
 
+// contactsAfter returns the contacts that have changed after a number of changes, and the present number.
+func (s *Store) contactsAfter(changes uint64) (changed map[string]contact, present uint64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if changes >= s.changes {
+		return nil, changes
+	}
+	changed = maps.Clone(s.contacts)
+	maps.DeleteFunc(changed, func(_ string, c contact) bool { return c.change <= changes })
+	return changed, s.changes
+}
+
 func batchOf(entries []entry) Batch {
 	b := Batch{
 		Parts:      map[string]partList{},
@@ -83,18 +97,23 @@ func batchOf(entries []entry) Batch {
 
 // Since returns the first readings that the store has taken after a number of changes, and the number to go on with.
 func (s *Store) Since(changes uint64) (_ Batch, next uint64) {
+	contacts, next := s.contactsAfter(changes)
 	changed := s.changedAfter(changes)
-	if len(changed) == 0 {
-		return Batch{}, changes
+	if len(changed) > batchSize {
+		changed, next = changed[:batchSize], min(next, changed[batchSize-1].change)
 	}
-	changed = changed[:min(len(changed), batchSize)]
-	return batchOf(changed), changed[len(changed)-1].change
+	b := batchOf(changed)
+	b.Contacts = contacts
+	return b, next
 }
 
 // Merge takes the readings of a batch that are later than its own. The result does not depend on the order of batches.
 func (s *Store) Merge(b Batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for key, c := range b.Contacts {
+		s.mergeContact(key, c)
+	}
 	for _, one := range b.Readings {
 		r := one.Reading
 		r.parts = unpack(b.Parts, one.Parts)
@@ -120,7 +139,8 @@ func (s *Store) Save(w io.Writer, cluster string) error {
 			return err
 		}
 	}
-	return nil
+	contacts, _ := s.contactsAfter(0)
+	return out.Encode(savedBatch{cluster, Batch{Contacts: contacts}})
 }
 
 // Load merges what Save has written for the cluster with an ID. After an error, it keeps what it has read until then.

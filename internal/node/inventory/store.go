@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
 // Each new list of parts may cause an event, so root on a node must not be able to send them without end.
@@ -20,11 +22,16 @@ const (
 
 // A Store has the readings of all nodes. Its methods are safe for concurrent use.
 type Store struct {
+	// Present returns the present boot of a node. It may be nil, and must be set before the store is used.
+	Present func(node string) fleet.Boot
+
 	state func() fleet.State
 	now   func() time.Time
+	bmcs  memo.Last[fleet.Revision, map[string]string] // see nodeByBMC
 
 	mu       sync.RWMutex
-	machines map[string]*entry // by node
+	machines map[string]*entry  // by node
+	contacts map[string]contact // by contactKey
 	pools    pools
 	changes  uint64 // counts the readings that were stored
 	version  uint64 // counts those with new facts
@@ -41,7 +48,7 @@ type entry struct {
 
 // NewStore returns an empty store for the nodes of a controller's replica.
 func NewStore(state func() fleet.State, now func() time.Time) *Store {
-	s := &Store{state: state, now: now, machines: map[string]*entry{}, pools: newPools()}
+	s := &Store{state: state, now: now, machines: map[string]*entry{}, contacts: map[string]contact{}, pools: newPools()}
 	s.assessed.Store(&Assessment{})
 	return s
 }
@@ -251,6 +258,7 @@ func (s *Store) Follow() {
 	for _, r := range moved {
 		s.merge(r)
 	}
+	maps.DeleteFunc(s.contacts, func(key string, _ contact) bool { return s.nodeByBMC()[key] == "" })
 }
 
 // merge stores a reading unless the store has a later one. The caller holds s.mu.

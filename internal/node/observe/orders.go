@@ -36,6 +36,7 @@ type Precedence struct {
 	OffBy string    // the user who has asked since then to switch the machine off; "" if nobody has
 
 	BootedSince bool // a boot has begun after that order
+	IsOff       bool // its BMC has shown the machine as off, after all that the node has sent
 }
 
 // PrecedenceOf returns the Precedence of the start that the log has at a time. If no controller has recorded that
@@ -46,6 +47,7 @@ func (j *Journal) PrecedenceOf(node string, logged time.Time) Precedence {
 	r, subject := j.recordOf(node), subjectOf(logged)
 	order := r.newest(kindOrder)
 	p, isLater := Precedence{At: logged}, order.At.After(logged)
+	p.IsOff = !r.conclusion().boot.PoweredOff.IsZero()
 	for i := range slices.Backward(r.sightings) {
 		if s := &r.sightings[i]; s.Subject == subject && (s.Kind == kindOperation || s.Kind == kindWave) {
 			p.At, isLater = s.At, order.Stamp > s.Stamp

@@ -48,8 +48,8 @@ func (f *facts) beforePowerOn(last *boot) *record {
 // subjectOf returns the Sighting.Subject of something that is identified by its time.
 func subjectOf(at time.Time) string { return strconv.FormatInt(at.UnixNano(), 36) }
 
-// RecordShutdown records that the BMC of the machine with that MAC has accepted to switch it off for a user. If the
-// node falls silent soon after, it is off on purpose.
+// RecordShutdown records that the BMC of the machine with that MAC, or its agent, has accepted to switch it off for a
+// user. If the node falls silent soon after, it is off on purpose.
 func (j *Journal) RecordShutdown(mac fleet.MAC, user string) { j.recordNow(mac, kindShutdown, user) }
 
 // RecordOff records that the machine with that MAC is off, as a user has asked. That ends its boot, unless it sends

@@ -259,6 +259,10 @@ var causes = map[problem.Code]cause{
 	// The cluster of this scene was restored from a backup with a CA that is six years old: see backdateKeys.
 	"keys-old": {in: oldScene,
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara cluster rotate-keys") }},
+	"credential-expiring": {in: oldScene, subject: "user/mia",
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara user add mia --role viewer --dir DIRECTORY", "DIRECTORY="+filepath.Join(x.dir, "renewed"))
+		}},
 	"rollout-paused": {in: nodeScene, subject: "paused", node: "canary1",
 		make: func(t *testing.T, x *trial) { x.rollOutBadImage(t) },
 		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara rollout abort paused") }},
@@ -634,6 +638,17 @@ var causes = map[problem.Code]cause{
 			x.boot(t, func(r *fleet.Report) { r.BMC = failed }, "--ipmiwrite")
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot unmanaged", "--yes") }},
+	// The first daily check comes late, so a command finds the fault.
+	"bmc-unusable": {in: oldScene, node: "mistyped",
+		make: func(t *testing.T, x *trial) {
+			x.bootWithRedfish(t, 224, "--bmc-password", "wrong")
+			x.shows(t, "rejects the user or password", []string{"power", "status", x.node})
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, "at the last check, its BMC rejects", []string{"power", "soft", x.node, "--drain", "--dry-run"})
+			x.fixes(t, "samara node set mistyped --bmc-user USER --bmc-password PASSWORD", "USER=admin", "PASSWORD=secret")
+			x.shows(t, "redfish", x.fourth.suggested(t, x.said, "samara power check mistyped"))
+		}},
 	// The machine does not tell its BMC of a reboot, so the setting is corrected by hand, and the rollout only planned.
 	"baseline-mismatch": {in: oldScene, node: "threaded",
 		make: func(t *testing.T, x *trial) {

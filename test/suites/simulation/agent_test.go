@@ -322,9 +322,23 @@ func (m *machine) takeWakeUp(datagram []byte, state fleet.State, isPlain bool) {
 	case wants == fleet.WakeUpReport:
 		b.notify()
 	case b.flash.Running: // the agent refuses to reboot then
+	case wants == fleet.WakeUpPowerOff:
+		m.takePowerOff(b, state)
 	case isPlain:
 		m.takeReboot(b, nil)
 	default:
 		m.takeReboot(b, m.orderIn(state))
 	}
+}
+
+// takePowerOff shuts the machine down for a controller that has a state, unless the agent is too old for that.
+func (m *machine) takePowerOff(b *boot, state fleet.State) {
+	if m.oldAgent || b.rebooting || !m.runs() {
+		return
+	}
+	w, o := m.world, m.orderIn(state)
+	w.logf("%s: its agent powers it off", m.name)
+	w.checkResumed(m, o)
+	m.noteOffOrder(o)
+	m.pressButton(o)
 }

@@ -71,10 +71,7 @@ func (p *process) switchMachine(ctx context.Context, one bmc.Machine, a power.Ac
 		w.checkResumed(m, o)
 	}
 	if powerplan.SwitchesOff(a) {
-		m.offOrder.obeyed, m.offOrder.by, m.offOrder.boot = w.now, o, m.lastBoot()
-		if o != nil {
-			m.offOrder.asked = max(m.offOrder.asked, 1)
-		}
+		m.noteOffOrder(o)
 	}
 	switch {
 	case a == power.Status && !m.powered:
@@ -114,6 +111,14 @@ func (p *process) switchMachine(ctx context.Context, one bmc.Machine, a power.Ac
 		return power.StateOn
 	}
 	return power.StateOff
+}
+
+// noteOffOrder is called when the machine obeys an order to switch it off. o is nil for a plain command.
+func (m *machine) noteOffOrder(o *order) {
+	m.offOrder.obeyed, m.offOrder.by, m.offOrder.boot = m.world.now, o, m.lastBoot()
+	if o != nil {
+		m.offOrder.asked = max(m.offOrder.asked, 1)
+	}
 }
 
 // restartFor switches a machine on, resets it or cycles its power for an operation.

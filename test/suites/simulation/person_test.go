@@ -136,6 +136,8 @@ func (m *machine) wasEverSwitchedOff() bool { return m.offOrder.asked > 0 }
 func (w *world) checkDone(m *machine, o *order, was fleet.Stage) {
 	wasUp := func(b *boot) bool { return b.ready > 0 }
 	switch {
+	case was.Stops() && m.present().powersOff && m.wasTroubled(m.staged):
+		// Its BMC has failed, so the word of its agent counts, although the shutdown may hang.
 	case was.Stops() && m.powered && m.switchedOff < m.staged && !m.wasOffSince(m.staged):
 		w.fail(claimUntrue, "%s has switched %s off, which has been on since %s", o, m.name, m.staged)
 	case was.Boots() && !slices.ContainsFunc(m.boots, wasUp):
