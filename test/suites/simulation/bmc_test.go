@@ -33,6 +33,9 @@ func (p *process) switchMachines(
 	}
 	for _, one := range machines {
 		m, result := w.machine(one.Node), power.Result{Node: one.Node}
+		if a == power.Soft && !w.calm && !m.bmcDown && w.injects(bmcLostInStop, 0.04) {
+			m.loseBMC()
+		}
 		switch w.sleep(w.between(0, 100*time.Millisecond)); {
 		case ctx.Err() != nil:
 			result.Error = ctx.Err().Error()

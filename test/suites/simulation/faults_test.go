@@ -53,6 +53,7 @@ const (
 	burnInFails    fault = "node fails its burn-in"
 	manyCrash      fault = "many nodes crash"
 	shutdownHangs  fault = "node hangs in its shutdown"
+	bmcLostInStop  fault = "BMC lost as its node is to stop"
 	nodeIsolated   fault = "partition: a node is cut off"
 	slurmIsolated  fault = "partition: the scheduler is cut off"
 	slurmFails     fault = "scheduler does not answer"
