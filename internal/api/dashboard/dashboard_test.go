@@ -104,7 +104,7 @@ func TestPagePreloadsOnlyWhatTheFirstViewsNeed(t *testing.T) {
 	Handler(http.NotFoundHandler(), func() []string { return nil }).
 		ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 	index := w.Body.String()
-	for module, want := range map[string]int{"start.js": 1, "dom.js": 1, "paint.js": 1, "csv.js": 1, "history.js": 0} {
+	for module, want := range map[string]int{"start.js": 1, "dom.js": 1, "paint.js": 1, "csv.js": 1, "editor.js": 0} {
 		if got := len(regexp.MustCompile(`"modulepreload" href="\w+/`+module).FindAllString(index, -1)); got != want {
 			t.Errorf("%s is preloaded %d times, want %d: %s", module, got, want, index)
 		}

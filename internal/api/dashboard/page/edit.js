@@ -4,7 +4,6 @@ import { actionButton, confirm } from "./action.js";
 import { Refusal, call, whileBusy, withQuery } from "./api.js";
 import { h, render } from "./dom.js";
 import { Draft } from "./draft.js";
-import { Editor } from "./editor.js";
 import { count } from "./format.js";
 import { may } from "./live.js";
 import { applyPlan, outcome, planContent } from "./plan.js";
@@ -49,8 +48,10 @@ export function editButton(kind, select) {
 export async function edit(kind, select, given = {}) {
   /** @type {() => Promise<Api.Form>} */
   const loadForm = () => call("GET", withQuery(`/v1/config/forms/${kind}`, { select }));
-  const form = await loadForm().catch((error) => confirm("Edit", () => Promise.reject(error)));
-  if (!form) return;
+  const loaded = await Promise.all([loadForm(), import("./editor.js")])
+    .catch((error) => confirm("Edit", () => Promise.reject(error)));
+  if (!loaded) return;
+  const [form, { Editor }] = loaded;
   const draft = new Draft(form), create = select === "";
   for (const [path, value] of Object.entries(given)) {
     if (value) draft.set(path, value);

@@ -135,9 +135,10 @@ const answers = new Map();
 export function load(path, maxAge, query = {}, { costly = false } = {}) {
   // The replica that sends the overview answers, also without a quorum.
   path = withQuery(path, { ...query, consistency: "stale" });
-  const answer = answers.get(path) ?? { asked: -Infinity };
+  const answer = answers.get(path) ?? { asked: -Infinity, revision: -1 };
   answers.set(path, Object.assign(answer, { used: true }));
   const revision = costly ? undefined : cluster.parts.summary?.revision;
+  answer.revision ??= revision; // a request that has come before the overview is not repeated for it
   const old = performance.now() - answer.asked > (answer.error ? Math.min(maxAge, staleAfter) : maxAge);
   if ((old || answer.revision !== revision) && !answer.busy && !isStale()) {
     Object.assign(answer, { busy: true, revision, asked: performance.now() });
