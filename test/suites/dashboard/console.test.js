@@ -47,6 +47,7 @@ test("xterm.js is loaded only for a console, which shows colours without a viola
   await inspect(page, "console");
 
   await page.getByRole("link", { name: "Overview" }).click();
+  await card(page, "Console").getByText(/^Read the last lines of /).click();
   await card(page, "Console").getByText("Z [FAILED] Failed to mount").waitFor();
   assert.equal(await page.evaluate(() => document.adoptedStyleSheets.length), 0);
 });
