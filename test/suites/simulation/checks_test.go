@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -343,7 +344,7 @@ func (w *world) isTrue(name string) bool {
 	case "repair-failed":
 		return w.machine(last).repairs > 0 && w.machine(last).maintained > 0
 	case "rollout-paused", "operation-paused":
-		r, _ := w.log.committed.State().Rollout(words[1])
+		r, _ := rollout.Find(w.log.committed.State(), words[1])
 		return r.State == fleet.RolloutPaused
 	case "rollout-rolled-back": // it lasts a day
 		r, _ := w.log.committed.State().Rollout(words[1])

@@ -260,11 +260,14 @@ func (w *world) namesBlocked(reason string, blocked map[string]bool) bool {
 // isTrulyBlocked reports whether an operation waits for what it says, once the faults have ended.
 func (w *world) isTrulyBlocked(name string) bool {
 	state := w.log.committed.State()
-	r, _ := state.Rollout(name)
-	if r.State != fleet.RolloutRunning || w.log.leader == nil {
+	r, _ := rollout.Find(state, name)
+	if r.State != fleet.RolloutRunning && r.State != fleet.RolloutScheduled || w.log.leader == nil {
 		return false
 	}
 	reason := w.log.leader.cluster().View(r).Stalled
+	if r.State == fleet.RolloutScheduled { // a clock that is ahead may find it due
+		return reason != "" || w.hasWrongClock()
+	}
 	down := func(profile string) int {
 		isDown := func(m *machine) bool { return m.has(profile) && (!m.isReady() || isOutOfService(state, m)) }
 		return len(w.machinesWith(isDown))
