@@ -25,6 +25,7 @@ type listItem struct {
 	running  string // the image version that a node runs
 	next     string // the one that it boots next
 	down     string // why it does not run
+	service  string // how far it is out of service
 	pending  string // why it needs a reboot
 	settings *fleet.Settings
 	values   iter.Seq2[string, string] // of its fields, by their paths
@@ -56,7 +57,7 @@ func (o *listFlags) add(cmd *cobra.Command) {
 }
 
 // observedFields are columns that are no fields of a node.
-var observedFields = []string{"state", "running", "next", "down", "reboot_pending"}
+var observedFields = []string{"state", "running", "next", "down", "service", "reboot_pending"}
 
 func fieldPaths() []string {
 	return mapSlice(fleet.Fields(), func(f fleet.Field) string { return f.Path })
@@ -152,6 +153,8 @@ func fieldColumns(fields []string) (columns, error) {
 				cells[at] = n.next
 			case "down":
 				cells[at] = n.down
+			case "service":
+				cells[at] = n.service
 			case "reboot_pending":
 				cells[at] = n.pending
 			}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -135,16 +136,16 @@ or draining. The others are drained, or off if they were switched off.`,
 
 // maintenanceTable has one row for the nodes that have the same maintenance and the same state.
 func maintenanceTable(all []fleet.Maintenance, views []api.NodeView) table {
-	isOff := map[string]bool{}
-	for _, v := range views {
-		isOff[v.Name] = v.Down == nodestate.DownOff
+	byName := map[string]*api.NodeView{}
+	for i, v := range views {
+		byName[v.Name] = &views[i]
 	}
 	type row struct {
 		fleet.Maintenance
 		state string
 	}
 	rowOf := func(m fleet.Maintenance) row {
-		r := row{m, maintenanceState(m.Stage, isOff[m.Node])}
+		r := row{m, maintenanceState(m.Stage, cmp.Or(byName[m.Node], &api.NodeView{}))}
 		r.Node, r.Replacement = "", nil
 		return r
 	}
@@ -158,13 +159,19 @@ func maintenanceTable(all []fleet.Maintenance, views []api.NodeView) table {
 	return t
 }
 
-func maintenanceState(stage fleet.Stage, isOff bool) string {
+// maintenanceState returns the state of a node in maintenance, with its jobs. Controllers of earlier releases send
+// neither of the two.
+func maintenanceState(stage fleet.Stage, v *api.NodeView) string {
 	switch {
+	case v.JobCount > 0:
+		return v.Service + ": " + v.DescribeJobs()
+	case v.Service != "":
+		return v.Service
 	case stage == fleet.StageWaiting:
 		return "waiting"
 	case stage == fleet.StageDrain:
 		return "draining"
-	case isOff:
+	case v.Down == nodestate.DownOff:
 		return "off"
 	}
 	return "drained"

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/pending"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 func newNodeList(a *app) *cobra.Command {
@@ -28,8 +29,7 @@ func newNodeList(a *app) *cobra.Command {
 Nodes that show the same share a row, except with -o csv. IMAGE is the version
 that a node boots next; "debian:3 -> debian:4" means that it runs another one
 now. "reboot pending" names the other settings that have changed since it
-booted, and that only a boot applies. STATE is the last phase of the node's
-latest boot, or:
+booted, and that only a boot applies. STATE begins with one of these words:
 
   ready        the node is up and passes its health checks
   unseen       no controller has ever received anything from it
@@ -43,16 +43,33 @@ latest boot, or:
   dead         it has stopped, and nobody has ordered that
   silent       nothing was received from it for more than a day
   unknown      this controller is cut off, and cannot see it
+  maintenance  it is in maintenance (see samara maintenance list)
+  burn-in      it runs its long checks
+  updating     a rollout updates its firmware; do not reset it
+  local        it boots its own disk
+  unready      it boots its own disk, and its ready_port does not answer
   external     another server boots it (see samara explain)
   discovering  the node waits for an unknown machine (see samara node discover)
 
-"ready, degraded" means that the node lacks a mount or an interface, or has a
-failed unit. The table truncates the reason. "samara node show", "samara status",
--o csv and -o json have all of it.
+A node that boots shows the last phase that it has reached: power, dhcp, loader,
+script, kernel, initramfs, agent, network, manifest, first-byte, image,
+verified, mounted, switched or booted. These words may follow:
+
+  waiting      it takes jobs until its maintenance drains it
+  draining     it gets no new jobs, and jobs may still run there
+  drained      its drain is over, and it has not been switched off
+  off          in a maintenance: its power is off
+  degraded     it lacks a mount or an interface, or has a failed unit
+  drifted      files of its overlays were changed on the node
+  held at      it gets the configuration of that revision (see samara node hold)
+
+"refresh for new files" or "reboot for new files" names what would bring it the
+files of changed overlays. The table truncates the reason or the jobs at its
+end. "samara node show" and -o json have all of it.
 
 With -o csv and -o json, the state of a node that is off or dead is "silent".
-The fields down and reboot_pending have what the table adds; for CSV, name them
-with --fields.`,
+The fields down, service and reboot_pending have what the table adds; for CSV,
+name them with --fields.`,
 		Example: `  samara node list
   samara node list '@rack3,!n7' -l
   samara node list --fields image,kernel_args,interfaces.*.ip
@@ -60,6 +77,7 @@ with --fields.`,
   samara node list '&profile=gpu' -o name
   samara node list '&running=debian,&running!=debian:4'
   samara node list '&reboot_pending=true' --fields reboot_pending
+  samara node list '@rack3,&state=draining'
   samara node list '&state=failing'`,
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: a.completeNodes,
@@ -117,6 +135,7 @@ func nodeItem(n *api.NodeView, now time.Time, forScripts bool) listItem {
 		running:  n.Running.String(),
 		next:     n.Next.String(),
 		down:     n.Down,
+		service:  n.Service,
 		pending:  strings.Join(n.RebootPending, " "),
 		view:     n,
 	}
@@ -171,16 +190,18 @@ const maxReason = 40
 // nodes with the same problem share a row. Scripts get the whole reason, and only the words that they have always got.
 func nodeStateAndReason(n api.NodeView, now time.Time, forScripts bool) string {
 	if forScripts {
-		n.Liveness, n.RebootPending = nodestate.Liveness{}, nil
+		n.Liveness, n.RebootPending, n.JobList = nodestate.Liveness{}, nil, scheduler.JobList{}
 	}
 	state, reason := nodeState(n, now), n.Failure
 	if reason == "" && len(n.Warnings) > 0 {
 		reason = n.Warnings[0]
 	}
+	reason = cmp.Or(reason, n.DescribeJobs())
+	state = strings.Join(append([]string{state}, n.ServiceWords()...), ", ")
 	if now.Before(n.Discover) {
 		return state
 	}
-	if n.Flapping && state != nodestate.LabelFlapping {
+	if n.Flapping && n.Label() != nodestate.LabelFlapping {
 		state += ", flapping"
 	}
 	if len(n.Degraded) > 0 {

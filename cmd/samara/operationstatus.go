@@ -246,6 +246,9 @@ func watchLine(v api.RolloutView) string {
 	if !rollout.KindOf(v.Rollout).IsRollout && v.Stalled == "" && len(v.Waits) == 1 {
 		parts = append(parts, v.WaitLines()[0])
 	}
+	if jobs := v.JobLines(); len(jobs) > 0 {
+		parts = append(parts, jobs[0])
+	}
 	if v.State == fleet.RolloutDone {
 		parts = slices.Concat(parts, []string{v.Reason}, v.SkipLines(), v.OffLines(fleet.FoldNames))
 	}

@@ -48,9 +48,10 @@ sends the archive nowhere. It needs the role admin.
 
 The secrets that the cluster stores are removed wherever they appear. So are the
 values of your own tags and resources, the arguments of commands, and text that
-has the form of a password or key. The contents of overlays and images are left
-out. Names, addresses, comments and serial numbers stay. A log can hold a secret
-that Samara does not recognize, so read the archive before you publish it.
+has the form of a password or key. The owners of jobs, and the contents of
+overlays and images are left out. Other names, addresses, comments and serial
+numbers stay. A log can hold a secret that Samara does not recognize, so read
+the archive before you publish it.
 
 If a controller is slow, add --pprof while it is. The archive then has profiles
 of the CPU, the heap and the goroutines of all controllers, for go tool pprof.

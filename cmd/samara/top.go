@@ -86,6 +86,11 @@ func stateTable(s api.Status) (t table) {
 		if state == nodestate.StateReady && len(s.Degraded) > 0 {
 			bar += fmt.Sprintf("  %d degraded", len(s.Degraded))
 		}
+		for _, service := range nodestate.Services() {
+			if n := s.Services[state][service]; n > 0 {
+				bar += fmt.Sprintf("  %d %s", n, service)
+			}
+		}
 		t.add(state, fmt.Sprint(n), bar)
 	}
 	return t

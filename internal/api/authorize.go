@@ -174,14 +174,18 @@ func (r *Request) ownViews(views []RolloutView) []RolloutView {
 	return viewsAmong(views, r.Limit.Set(r.State))
 }
 
-// viewsAmong returns the operations that have any of some nodes. If nodes is nil, it returns all.
+// viewsAmong returns the operations that have any of some nodes, with the jobs of those only. nil stands for all nodes.
 func viewsAmong(views []RolloutView, nodes map[string]bool) []RolloutView {
 	if nodes == nil {
 		return views
 	}
-	return slices.DeleteFunc(slices.Clone(views), func(v RolloutView) bool {
-		return !slices.ContainsFunc(slices.Concat(v.Waves...), func(name string) bool { return nodes[name] })
-	})
+	own := []RolloutView{}
+	for _, v := range views {
+		if slices.ContainsFunc(v.Nodes(), func(name string) bool { return nodes[name] }) {
+			own = append(own, v.Among(nodes))
+		}
+	}
+	return own
 }
 
 // permitOperation returns an error unless the caller may start, pause, resume or abort an operation. A technician

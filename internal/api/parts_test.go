@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
@@ -94,6 +95,7 @@ func (p parts) newServer() *testServer {
 		ImageContents: p.ImageContents,
 		Controllers:   m.Facts,
 		BannedPeers:   m.BannedPeers,
+		Jobs:          func() scheduler.JobReport { return m.jobs },
 	})
 	changer := &Changer{Store: store, View: view, CheckFormat: p.CheckFormat, Writable: p.Writable}
 	s := &testServer{

@@ -73,8 +73,9 @@ type Heartbeat struct {
 	SlurmTokenEnd time.Time `json:"slurm_token_end,omitzero"` // likewise
 
 	// Only the leader has these: see scheduler.View.
-	Waits      []scheduler.Wait   `json:"waits,omitempty"`
-	Schedulers scheduler.Statuses `json:"schedulers,omitempty"`
+	Waits      []scheduler.Wait    `json:"waits,omitempty"`
+	Jobs       scheduler.JobReport `json:"jobs,omitzero"`
+	Schedulers scheduler.Statuses  `json:"schedulers,omitempty"`
 }
 
 // HearsParam has the ids of the asking controller and of those whose observations it receives. Controllers up to format

@@ -28,6 +28,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -40,6 +41,7 @@ type memory struct {
 	statetest.Store
 	mu      sync.Mutex
 	latest  map[string]fleet.Boot
+	jobs    scheduler.JobReport
 	told    []string           // what agents said, as "verb node"
 	refuse  error              // what Propose answers, if set
 	unread  error              // what Read answers but to fleet.Stale, if set

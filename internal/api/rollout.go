@@ -277,12 +277,12 @@ func (h RolloutHandler) reportRollout(ctx context.Context, r *Request, _ None) (
 		}
 	}
 	report := visibleOperations(h.View, r).Report(one, h.View.Boots)
-	full := report.RolloutView
-	if len(r.ownViews([]RolloutView{full})) == 0 {
+	own := r.ownViews([]RolloutView{report.RolloutView})
+	if len(own) == 0 {
 		return rollout.RolloutReport{}, r.errNoneOwn(one.Name)
 	}
-	report.RolloutView = described(full)
-	report.Progress, report.LeftOut, report.Steps = full.Progress, full.LeftOut, h.stepsOf(ctx, one)
+	report.RolloutView = described(own[0])
+	report.Progress, report.LeftOut, report.Steps = own[0].Progress, own[0].LeftOut, h.stepsOf(ctx, one)
 	if r.may(operators) { // the evidence has lines of the node's log
 		report.Evidence = one.Evidence
 	}

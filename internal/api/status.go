@@ -83,6 +83,9 @@ type Status struct {
 	Labels   map[string]int `json:"labels,omitempty"`
 	Flapping []string       `json:"flapping,omitempty"` // nodes that keep rebooting without an order
 
+	// Services counts the nodes of each label that are waiting, draining, drained or off: see NodeView.Service.
+	Services map[string]map[string]int `json:"services,omitempty"`
+
 	// ProbesBlocked are the running nodes whose death would be noticed only after five minutes.
 	ProbesBlocked []string `json:"probes_blocked,omitempty"`
 
@@ -155,6 +158,7 @@ func (h StatusHandler) statusOf(ctx context.Context, state fleet.State, limit ac
 	st.Revision, st.Format, st.OverlayVersion = state.Revision(), state.Format(), state.OverlayVersion()
 	st.Nodes, st.Silent, st.Degraded, st.Outdated = nodes.States, nodes.Silent, nodes.Degraded, nodes.Outdated
 	st.RebootPending, st.Labels, st.ProbesBlocked = nodes.RebootPending, nodes.Labels, nodes.ProbesBlocked
+	st.Services = nodes.Services
 	for _, c := range nodes.Conditions[nodestate.Flapping] {
 		st.Flapping = append(st.Flapping, c.Node)
 	}

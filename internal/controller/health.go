@@ -143,7 +143,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: time.Now().UTC(),
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
 		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age,
-		Waits: scheduled.Waits, Schedulers: scheduled.Statuses, SlurmFailure: h.slurm.Failure(),
+		Waits: scheduled.Waits, Jobs: scheduled.Report, Schedulers: scheduled.Statuses, SlurmFailure: h.slurm.Failure(),
 		SlurmTokenEnd: h.slurm.TokenEnd(),
 	}
 }

@@ -45,6 +45,17 @@ func (s *services) schedulerWaits() []scheduler.Wait {
 	return waits
 }
 
+// schedulerJobs returns the jobs that the leader has found on the nodes that operations are draining.
+func (s *services) schedulerJobs() scheduler.JobReport {
+	report := s.rollouts.Scheduled().Report
+	for _, c := range s.peers.alive() {
+		if report.Round == 0 {
+			report = c.Heartbeat.Jobs
+		}
+	}
+	return report
+}
+
 // schedulerStatuses returns what keeps the leader from draining nodes.
 func (s *services) schedulerStatuses() scheduler.Statuses {
 	statuses := s.rollouts.Scheduled().Statuses

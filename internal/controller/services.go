@@ -373,6 +373,7 @@ func (s *services) openMonitor(fleet.Cluster) error {
 		Addresses:      s.health.controllerAddresses,
 		BannedPeers:    s.swarms.BannedPeers,
 		SchedulerWaits: s.schedulerWaits,
+		Jobs:           s.schedulerJobs,
 		Schedulers:     s.schedulerStatuses,
 		Epoch:          s.peers.epoch.Name,
 	})

@@ -70,6 +70,8 @@ type Sources struct {
 	BannedPeers func() []problem.BannedPeer
 	// SchedulerWaits returns scheduler.View.Waits of the leader.
 	SchedulerWaits func() []scheduler.Wait
+	// Jobs returns scheduler.View.Report of the leader.
+	Jobs func() scheduler.JobReport
 	// Schedulers returns scheduler.View.Statuses of the leader.
 	Schedulers func() scheduler.Statuses
 	// Epoch returns the present epoch of the controllers: see fleet.Rollout.
@@ -85,6 +87,7 @@ type View struct {
 	from Sources
 
 	roster   memo.Last[fleet.Revision, nodestate.Roster]
+	jobs     memo.Last[int64, scheduler.NodeJobs] // by JobReport.Round
 	pending  pending.Cache
 	stored   memo.Last[fleet.Revision, problem.Stored] // by State.LastChange
 	problems problem.Monitor
@@ -145,7 +148,14 @@ func (v *View) source(latest map[string]fleet.Boot, warnings map[string][]fleet.
 		Addresses: read(v.from.Addresses),
 		Pending:   &v.pending,
 		Inventory: v.from.Inventory,
+		Jobs:      v.nodeJobs(),
 	}
+}
+
+// nodeJobs returns the jobs of the nodes that operations are draining.
+func (v *View) nodeJobs() scheduler.NodeJobs {
+	report := read(v.from.Jobs)
+	return v.jobs.Get(report.Round, func() scheduler.NodeJobs { return scheduler.ByNode(report.Groups) })
 }
 
 // LatestOf is like Latest, but looks only at some nodes.
@@ -202,6 +212,7 @@ func (v *View) OperationsWith(state fleet.State, latest map[string]fleet.Boot) r
 		Precedence:     v.PrecedenceOf,
 		Epoch:          v.Epoch(),
 		SchedulerWaits: read(v.from.SchedulerWaits),
+		Jobs:           v.nodeJobs(),
 		Schedulers:     read(v.from.Schedulers),
 	}
 }
@@ -217,16 +228,9 @@ func (v *View) Assess(state fleet.State) rollout.Assessment {
 // Maintenances returns the nodes in maintenance. A drained node that has work again is shown as draining.
 func (v *View) Maintenances(state fleet.State) []fleet.Maintenance {
 	all := slices.AppendSeq([]fleet.Maintenance{}, state.Maintenances())
-	draining := map[string]bool{} // a pod may come to a drained node, and a budget may protect it there
-	for _, w := range read(v.from.SchedulerWaits) {
-		for _, node := range w.Nodes {
-			draining[node] = w.Stage == fleet.StageDrain
-		}
-	}
+	jobs, now := v.nodeJobs(), v.from.Now()
 	for i, m := range all {
-		b := v.Present(m.Node) // it may have booted since, and got a job before its drain command ran
-		drainsItself := b.Health.Withdrawal == fleet.WithdrawalDraining && !b.IsSilent(v.from.Now())
-		if m.Stage == "" && (draining[m.Node] || drainsItself) {
+		if nodestate.MaintenanceService(m, v.Present(m.Node), jobs[m.Node], now) == nodestate.ServiceDraining {
 			all[i].Stage = fleet.StageDrain
 		}
 	}

@@ -220,13 +220,7 @@ func (v RolloutView) summary(finished string) string {
 	if v.State == fleet.RolloutDone && !v.Image.IsZero() && len(v.Off) == v.CountNodes() {
 		text += "; all are off, and boot " + v.Describe() + " when they are switched on"
 	}
-	if v.Remaining > 0 {
-		text += fmt.Sprintf(", about %d min", int(v.Remaining.Minutes())+1)
-		if v.State != "" {
-			text += " left"
-		}
-	}
-	return text
+	return text + v.estimate()
 }
 
 func (v RolloutView) facts() []RolloutFact {
@@ -381,7 +375,7 @@ func (v RolloutView) WaitLines() (lines []string) {
 	for _, w := range v.Waits {
 		lines = append(lines, "waiting for "+fleet.FoldNames(w.Nodes)+": "+w.Reason)
 	}
-	return append(lines, v.SkipLines()...)
+	return slices.Concat(lines, v.JobLines(), v.SkipLines())
 }
 
 // SkipLines returns which nodes the operation has left out, and why.

@@ -44,7 +44,7 @@ func (v RolloutView) operationSummary() string {
 	if len(v.Skipped) > 0 {
 		text += fmt.Sprintf(", %d skipped", len(v.Skipped))
 	}
-	return text
+	return text + v.estimate()
 }
 
 func (v RolloutView) operationFacts() (facts []RolloutFact) {

@@ -98,6 +98,8 @@ type Cluster struct {
 
 	// SchedulerWaits is scheduler.View.Waits of the leader. Only views need it.
 	SchedulerWaits []scheduler.Wait
+	// Jobs has scheduler.View.Report of the leader. Only views need it.
+	Jobs scheduler.NodeJobs
 	// Schedulers is scheduler.View.Statuses of the leader. Only the warnings about a plan need it.
 	Schedulers scheduler.Statuses
 

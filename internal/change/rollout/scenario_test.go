@@ -216,6 +216,18 @@ func (s *scenario) changeNode(node, verb string, args []string) (known bool) {
 		s.Scheduled.Nodes[node] = seen
 	case "unknown": // to its scheduler
 		s.Scheduled.Unknown[node] = true
+	case "job": // it has one job, which ends after a time, is in a state, or is a pod; or it has none
+		job, list := scheduler.Job{ID: node[1:], Owner: "mia", State: args[0], Pod: args[0] == "pod"}, scheduler.JobList{}
+		if left, err := time.ParseDuration(args[0]); err == nil {
+			job.State, job.Ends = "running", s.Now.Add(left)
+		}
+		if args[0] != "none" {
+			list = scheduler.JobList{Jobs: []scheduler.Job{job}, JobCount: 1}
+		}
+		if s.Jobs == nil {
+			s.Jobs = scheduler.NodeJobs{}
+		}
+		s.Jobs[node] = list
 	case "blocked": // in its scheduler
 		w := scheduler.Wait{Nodes: []string{node}}
 		s.decode(&w, args)

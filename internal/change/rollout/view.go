@@ -39,6 +39,8 @@ type RolloutView struct {
 
 	StalledNodes []string `json:"-"` // that wait for the reason in Stalled
 
+	JobWait
+
 	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
 
 	// Omitted are the nodes that an order has taken from it, with the reason. Those of the waves so far are in Skipped

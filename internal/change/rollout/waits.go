@@ -57,6 +57,7 @@ func (c Cluster) addStages(view *RolloutView) {
 		}
 	}
 	view.Waits = byReason(waits)
+	c.addJobs(view)
 	if r.State == fleet.RolloutRunning {
 		view.Stalled = cmp.Or(r.Obstacle, reasons.lasting)
 	} else {
@@ -174,10 +175,18 @@ func (e *explainer) whyDraining(node string, _ int) string {
 	switch b, hasScheduler := e.Latest[node], e.State.SchedulerOfName(node) != ""; {
 	case KindOf(e.one).automatic && !nodestate.IsUp(b, e.Now):
 		text = "draining until the scheduler has lost the node too, and has no job there"
-	case !nodestate.IsAlive(b, e.Now) && hasScheduler && e.scheduled[node].Reason == "":
+	case e.scheduled[node].Reason != "":
+	case nodestate.IsDrained(e.State, node, b, e.Jobs):
+		if next := e.obstacleAfter(node); next != "" {
+			return "drained, but " + next
+		}
+		return "drained, and next in line"
+	case !nodestate.IsAlive(b, e.Now) && hasScheduler:
 		text = "silent, and draining until the scheduler has no job there or the BMC reports that the power is off"
-	case !nodestate.IsAlive(b, e.Now) && !hasScheduler:
+	case !nodestate.IsAlive(b, e.Now):
 		text = "silent, and draining until the node reports or its BMC reports that the power is off"
+	case hasScheduler && e.Jobs[node].JobCount == 0:
+		text = "draining until the scheduler confirms that they are empty"
 	}
 	if next := e.obstacleAfter(node); next != "" {
 		return text + "; after that, " + next

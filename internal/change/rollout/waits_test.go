@@ -49,14 +49,19 @@ func TestAViewSaysHowFarEachNodeIs(t *testing.T) {
 		reboot, in return => c1: the scheduler has not taken them back yet
 		reboot, in return, blocked reason=cni => c1: cni
 		reboot, in drain:
-			=> c1: draining until no job runs there
-			slurm => c1: draining until no job runs there
-			dies => c1: silent, and draining until the node reports *
+			=> c1: drained, and next in line
+			set drain=wait => c1: draining until no job runs there
+			set drain=wait, health withdrawal=drained => c1: drained, and next in line
+			slurm => c1: draining until the scheduler confirms that they are empty
+			slurm, job 1h => c1: draining until no job runs there
+			slurm, job none => c1: drained, and next in line
+			slurm, job none, compute max_down=1, c2 dies => c1: drained, but profile compute may have * | stalled
+			set drain=wait, dies => c1: silent, and draining until the node reports *
 			dies, slurm => c1: silent, and draining until the scheduler has no job *
 			dies, slurm, blocked reason=pods => c1: pods
 			blocked reason=pods obstacle=budget => c1: pods | stalled
-			compute max_down=1, c2 dies => c1: draining *; after that, profile compute may have 1 node down* | stalled
-		repair, in drain => c1: draining until no job runs there
+			slurm, compute max_down=1, c2 dies => c1: draining *; after that, profile compute may have 1 node down* | stalled
+		slurm, repair, in drain, job 1h => c1: draining until no job runs there
 		repair, in drain, dies => c1: draining until the scheduler has lost the node too*
 		reboot, in return, paused, compute after=storage, s1 dies => c1: profile storage must be ready first*
 	`)
@@ -78,7 +83,7 @@ func TestAViewExplainsWaitsThatOtherOperationsCause(t *testing.T) {
 		power-on c2, c2 in start:
 			c2 taken, reboot => c1: an operation was just interrupted*
 			aborted, reboot => c1: an operation was just interrupted*
-			c2 taken, reboot, in drain => c1: draining *; after that, an operation was just interrupted*
+			c2 taken, reboot, in drain => c1: drained, but an operation was just interrupted*
 			c2 taken, +1m, reboot => c1: next in line
 			c2 in done, finish, reboot => c1: next in line
 		power-on c2, c2 taken, reboot => c1: next in line

@@ -9,6 +9,8 @@
 //   - A value in JSON is removed if its key is named like a secret, or if a site has chosen its meaning, as with most
 //     tags. Its words that look random, and those of commands, are then removed everywhere else, too.
 //   - Text is removed if it has the form of a secret, such as a private key or "password=VALUE".
+//
+// It also removes the owners of jobs, who are the site's users and have no part in a bug report.
 package redact
 
 import (
@@ -78,7 +80,8 @@ func Files(ctx context.Context, files []File, stored [][]byte, objects ...any) (
 		values[i] = rewrite(values[i], nil, found.removeByKey)
 	}
 
-	clean := found.known().remove
+	known := found.known()
+	clean := func(text string) string { return known.remove(jobOwner.ReplaceAllString(text, "${1}"+Mark+" (")) }
 	cleaned := append([]File{}, files...)
 	for i, f := range files {
 		if err := ctx.Err(); err != nil {
@@ -219,6 +222,9 @@ func isURL(text string) bool { return strings.Contains(text, "://") }
 var (
 	secretKey = regexp.MustCompile(`(?i)pass(word|wd|phrase|$|[_-])|pw$|secret|token|credential|community|otp$|key$`)
 
+	// jobOwner matches a job of Slurm up to its user, as scheduler.Job prints it.
+	jobOwner = regexp.MustCompile(`\b(job [\d_+]+ of )[^(\n]+ \(`)
+
 	// ownSetting matches the tags and resources whose meaning Samara defines, and which a bug report needs.
 	ownSetting = regexp.MustCompile(`^(fstab|localusers|localgroups|slurm|slurm_partitions|localtime|ntp_servers?|` +
 		`gpuMigProfiles|syslog_server|kdump_nfs|master|mode|parent_device|hwaddr|pkey|DNS\w*|route\d*)$`)
@@ -241,6 +247,8 @@ func (f *finder) removeByKey(keys []string, text string) string {
 		return Mark
 	case isCommand && len(text) < minSecret && shown < len(text): // it is too short to be searched for
 		return text[:shown] + Mark
+	case key == "owner" && slices.Contains(parents, "jobs"):
+		return Mark
 	case key == "digest" && slices.Contains(parents, "files"): // the content of a short file could be guessed from it
 		return Mark
 	case key == "name" && free < 0:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -27,6 +28,11 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 		"a password that is too short to search for": {stored: []string{"admin"}, log: "role admin", stays: "admin"},
 		"a password that begins like another": {
 			stored: []string{"hunter", "hunter-the-second"}, log: "hunter-the-second", gone: "second",
+		},
+		"the owner of a job": {
+			config: `{"jobs": [{"nodes": "n1", "jobs": [{"id": "7_1", "owner": "mia"}]}], "owner": "root"}`,
+			log:    scheduler.DescribeJobs([]scheduler.Job{{ID: "8+1", Owner: "Tom Lee", State: "suspended"}}),
+			gone:   "mia Tom Lee", stays: "7_1 8+1 suspended root",
 		},
 		"a quoted password": {stored: []string{`ab"cd\ef`}, log: `err="ab\"cd\\ef"`, gone: "cd", stays: "err="},
 		"a binary key in hex and base64": {

@@ -37,7 +37,7 @@ type pod struct {
 }
 
 type owner struct {
-	Kind       string
+	Kind, Name string
 	Controller bool
 }
 
@@ -57,8 +57,27 @@ func (p pod) mayAttach() bool {
 // belongsToNode reports whether a drain leaves a pod alone, as kubectl drain does.
 func (p pod) belongsToNode() bool {
 	_, isStatic := p.Metadata.Annotations["kubernetes.io/config.mirror"]
-	ofDaemonSet := slices.Contains(p.Metadata.OwnerReferences, owner{Kind: "DaemonSet", Controller: true})
-	return isStatic || ofDaemonSet
+	return isStatic || p.controller().Kind == "DaemonSet"
+}
+
+// controller returns the owner that manages a pod, or the zero value.
+func (p pod) controller() owner {
+	for _, o := range p.Metadata.OwnerReferences {
+		if o.Controller {
+			return o
+		}
+	}
+	return owner{}
+}
+
+// job returns a pod that b holds on its node.
+func (p pod) job(b scheduler.Blocker) scheduler.Job {
+	o := p.controller()
+	job := scheduler.Job{ID: p.String(), Owner: strings.TrimSpace(o.Kind + " " + o.Name), Pod: true}
+	if b.Refused {
+		job.State = "eviction refused"
+	}
+	return job
 }
 
 func (p pod) toleratesCordon() bool {
@@ -77,6 +96,7 @@ func (p pod) budgetKey() string {
 // Evict implements scheduler.Evicter. It evicts the pods of one Node after another, so that a tight budget empties
 // some Nodes instead of taking one pod from each.
 func (c *Cluster) Evict(ctx context.Context, nodes map[string]scheduler.Node) (map[string]scheduler.Blocker, error) {
+	c.left = map[string][]scheduler.Job{}
 	api, err := c.connect()
 	if err != nil {
 		return nil, err
@@ -94,14 +114,17 @@ func (c *Cluster) Evict(ctx context.Context, nodes map[string]scheduler.Node) (m
 	e := evictions{api: api, until: time.Now().Add(evictionTime), refused: map[string]scheduler.Blocker{}}
 	blockers := map[string]scheduler.Blocker{}
 	for i, name := range names {
-		if b, err := e.empty(ctx, nodes[name], pods[i], c.firstPods[name]); err != nil {
+		if b, left, err := e.empty(ctx, nodes[name], pods[i], c.firstPods[name]); err != nil {
 			return nil, err
 		} else if b != (scheduler.Blocker{}) {
-			blockers[name] = b
+			blockers[name], c.left[name] = b, left
 		}
 	}
 	return blockers, nil
 }
+
+// Jobs implements scheduler.JobLister. It must not be called while Evict runs.
+func (c *Cluster) Jobs(node string) []scheduler.Job { return c.left[node] }
 
 // rememberFirstPods notes the pods of the nodes whose drain begins, and forgets the nodes whose drain is over.
 func (c *Cluster) rememberFirstPods(names []string, pods [][]pod) {
@@ -127,7 +150,7 @@ type evictions struct {
 // replaced on the same node again and again. So, like kubectl drain, it evicts only the first of those.
 func (e *evictions) empty(
 	ctx context.Context, n scheduler.Node, pods []pod, first []string,
-) (blocker scheduler.Blocker, _ error) {
+) (blocker scheduler.Blocker, left []scheduler.Job, _ error) {
 	unmounts := n.Mounts && !n.Lost
 	for _, p := range pods {
 		if p.belongsToNode() || p.toleratesCordon() && !slices.Contains(first, p.Metadata.UID) {
@@ -139,8 +162,9 @@ func (e *evictions) empty(
 		}
 		b, err := e.evict(ctx, p)
 		if err != nil {
-			return b, err
+			return b, nil, err
 		}
+		left = append(left, p.job(b))
 		if blocker.Pod == "" || blocker.Refused && (!b.Refused || b.Obstacle != "") {
 			blocker = b
 		}
@@ -148,7 +172,7 @@ func (e *evictions) empty(
 	if blocker.Pod == "" && unmounts { // after a reboot, Kubernetes would wait six minutes before it detaches them
 		blocker.Cause = "volumes that the kubelet has not unmounted yet"
 	}
-	return blocker, nil
+	return blocker, left, nil
 }
 
 // evict asks for the eviction of a pod, and returns why it is still on its Node.
@@ -181,8 +205,8 @@ func (e *evictions) evict(ctx context.Context, p pod) (scheduler.Blocker, error)
 	}
 	b.Cause, b.Refused = cleaned(r.Message), true // as from an admission webhook
 	if strings.Contains(r.Message, "more than one PodDisruptionBudget") {
-		b.Obstacle = fmt.Sprintf("Kubernetes never evicts the pod %s, which has more than one disruption budget; "+
-			"change or delete all but one", p)
+		b.Obstacle = fmt.Sprintf("Kubernetes never evicts a pod that has more than one disruption budget; "+
+			"change or delete all but one in the namespace %s", m.Namespace)
 	}
 	for _, cause := range r.Details.Causes {
 		if cause.isBudget() {

@@ -113,3 +113,22 @@ func TestRoundThatHasUsedItsTimeEvictsNoMore(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
 }
+
+func TestPodsThatAreLeftAreNamedWithTheirOwners(t *testing.T) {
+	owned := func(name, kind string) string {
+		return podNamed(name, `, "ownerReferences": [{"kind": "`+kind+`", "name": "web", "controller": true}]`, "")
+	}
+	answers := script{
+		listPods:        {listOf(podNamed("a", "", ""), owned("b", "ReplicaSet"), owned("c", "DaemonSet")), listOf()},
+		evictionOf("a"): {"201 {}"},
+		evictionOf("b"): {"403 no"},
+	}
+	play(t, "two rounds", answers, func(t *testing.T, c *Cluster, _ *scriptedAPI) {
+		for _, want := range []string{"pod shop/b of ReplicaSet web (eviction refused), pod shop/a", ""} {
+			_, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {}})
+			if got := scheduler.DescribeJobs(c.Jobs("n1")); err != nil || got != want {
+				t.Errorf("got %q, %v, want %q", got, err, want)
+			}
+		}
+	})
+}

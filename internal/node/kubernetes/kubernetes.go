@@ -42,6 +42,8 @@ type Cluster struct {
 	asking    sync.Map            // has the names of the nodes that wait for an answer
 	firstPods map[string][]string // by node that is being emptied: the UIDs of the pods that it had at first
 
+	left map[string][]scheduler.Job // by node: the pods that the last call of Evict has found there
+
 	mu     sync.Mutex
 	client *client
 	sealed fleet.Secret // the token of client, as the state has it

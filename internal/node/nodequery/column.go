@@ -46,6 +46,7 @@ func (c Cluster) usualColumns() []TableColumn {
 	return []TableColumn{
 		usual("name", "Node", func(n *fleet.Node) string { return n.Name }),
 		usual("state", "State", func(n *fleet.Node) string { return stateText(c.Grid[n.Name]) }),
+		usual("jobs", "Jobs", func(n *fleet.Node) string { return c.Grid[n.Name].Jobs }),
 		usual("rack", "Rack", func(n *fleet.Node) string { return n.Rack }),
 		usual("groups", "Groups", func(n *fleet.Node) string { return strings.Join(n.AllGroups(), " ") }),
 		usual("profiles", "Profiles", func(n *fleet.Node) string { return strings.Join(n.Profiles, " ") }),
@@ -63,8 +64,8 @@ func (c Cluster) usualColumns() []TableColumn {
 
 // stateText returns the label of a node and its conditions, so that a filter finds these too.
 func stateText(c nodestate.Cell) string {
-	text := c.Label()
-	if c.Flapping && text != nodestate.LabelFlapping {
+	text := strings.Join(append([]string{c.Label()}, c.ServiceWords()...), ", ")
+	if c.Flapping && c.Label() != nodestate.LabelFlapping {
 		text += ", flapping"
 	}
 	if c.Degraded {

@@ -80,6 +80,7 @@ type nodeObservation struct {
 	external     bool // another server boots the node, or its own disk
 	local        localBoot
 	placeholders placeholders
+	service      string // see Liveness
 }
 
 // outdated reports whether the configuration that is the reason for a warning was changed since.

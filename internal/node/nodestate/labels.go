@@ -60,6 +60,10 @@ type Liveness struct {
 
 	// LocalSystem is ready, unready or unchecked for a machine that boots its own disk, by its ready port.
 	LocalSystem string `json:"local_system,omitempty"`
+
+	// Service is waiting, draining, drained or off in a maintenance, and draining or drained while another operation
+	// has the node in the stage drain.
+	Service string `json:"service,omitempty"`
 }
 
 // Label returns the word that tables show in place of the state.
@@ -94,7 +98,9 @@ func (l Liveness) label(state string) string {
 func (f nodeObservation) liveness(d diagnosis, now time.Time) Liveness {
 	b := f.boot
 	if d.state == StateExternal {
-		return f.local.liveness(f.placeholders.state, f.node.Name, now)
+		l := f.local.liveness(f.placeholders.state, f.node.Name, now)
+		l.Service = f.service
+		return l
 	}
 	l := Liveness{
 		Unconfirmed:      b.Unconfirmed,
@@ -104,6 +110,7 @@ func (f nodeObservation) liveness(d diagnosis, now time.Time) Liveness {
 		InMaintenance:    f.placeholders.state.InMaintenance(f.node.Name),
 		UpdatingFirmware: f.placeholders.state.FlashedBy(f.node.Name) != "",
 		BurningIn:        b.Health.BurnIn.Running != "" && d.state == string(fleet.PhaseBooted),
+		Service:          f.service,
 	}
 	switch {
 	case b.PoweredOffBy != "" && d.state != StateFailing:
@@ -163,8 +170,8 @@ func (o Observations) downAs(value string) (func(node string) bool, error) {
 	}, nil
 }
 
-// LivenessNote explains in words why a node is down, cannot be seen or probed, or has rebooted by itself. It is ""
-// for others.
+// LivenessNote explains in words why a node is down or out of service, cannot be seen or probed, or has rebooted by
+// itself. It is "" for others.
 func (v NodeView) LivenessNote() string {
 	var notes []string
 	if note := v.localNote(); note != "" {
@@ -177,6 +184,9 @@ func (v NodeView) LivenessNote() string {
 			DownPanic:     "its console shows a kernel panic",
 			DownDead:      "it has stopped, and nobody has ordered that",
 		}[v.Down])
+	}
+	if note := v.serviceNote(); note != "" {
+		notes = append(notes, note)
 	}
 	if v.Unconfirmed {
 		notes = append(notes, "this controller is cut off and cannot see it; its last known state is "+v.State)

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/pending"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 // States of a node, beside the last fleet.Phase that its boot reached.
@@ -49,6 +50,8 @@ type NodeView struct {
 
 	Liveness
 	Maintenance *fleet.Maintenance `json:"maintenance,omitempty"`
+
+	scheduler.JobList // while it is draining
 
 	Running fleet.ImageRef `json:"running,omitzero"` // the image version that it runs or is booting; none if its agent does not report
 	Next    fleet.ImageRef `json:"next,omitzero"`    // the image version that it boots next; none if it cannot boot
@@ -87,6 +90,7 @@ type Source struct {
 	Addresses map[string]fleet.Addresses // where nodes reach each controller, by its id
 	Pending   *pending.Cache             // nil leaves pending reboots out, for callers that do not show them
 	Inventory *inventory.Store           // nil leaves baselines out
+	Jobs      scheduler.NodeJobs
 }
 
 // Observations join nodes with a snapshot of what was observed of them.
@@ -104,6 +108,7 @@ type Observations struct {
 	placeholders placeholders
 	pending      *pending.Cache
 	inventory    *inventory.Store
+	jobs         scheduler.NodeJobs
 }
 
 // New returns the observations for the nodes of a roster.
@@ -118,6 +123,7 @@ func New(r Roster, from Source) Observations {
 		placeholders: placeholders{r.state, cluster.Controllers, from.Addresses},
 		pending:      from.Pending,
 		inventory:    from.Inventory,
+		jobs:         from.Jobs,
 	}
 	o.next, o.missing = r.nextImages(from.Ran)
 	o.wrongMACs, o.unclear = findWrongMACs(r.state, o.seen, from.Unknown, from.Now)
@@ -135,6 +141,13 @@ func (o Observations) seen(node string) bool {
 
 // stateDiscovering is the state in selections of a node that waits for an unknown machine.
 const stateDiscovering = "discovering"
+
+// Words returns all words that tables show for the state of a node. Selections take each of them, as in &state=dead.
+func Words() []string {
+	// Labels has ServiceOff.
+	services := []string{ServiceWaiting, ServiceDraining, ServiceDrained}
+	return slices.Concat(slices.Insert(States(), 1, stateDiscovering), Labels(), services)
+}
 
 // Observed implements selection.Observer.
 func (o Observations) Observed(field, value string) (func(node string) bool, error) {
@@ -166,7 +179,7 @@ func (o Observations) Observed(field, value string) (func(node string) bool, err
 	case "attested":
 		return o.attestedAs(value)
 	case "state":
-		states := slices.Concat(slices.Insert(States(), 1, stateDiscovering), Labels())
+		states := Words()
 		if !slices.Contains(states, value) {
 			return nil, fmt.Errorf("%w state %.40q: want one of %s", fleet.ErrInvalid, value, strings.Join(states, ", "))
 		}
@@ -178,7 +191,7 @@ func (o Observations) Observed(field, value string) (func(node string) bool, err
 			f := o.ofNode(n)
 			d := f.diagnose(o.now)
 			l := f.liveness(d, o.now)
-			return d.state == value || l.label(d.state) == value || l.Down == value
+			return d.state == value || l.label(d.state) == value || l.Down == value || l.Service == value
 		}, nil
 	}
 	ref, err := fleet.ParseImageRef(value)
@@ -213,7 +226,9 @@ func (o Observations) drift(node string) string {
 func (o Observations) ofNode(n fleet.Node) nodeObservation {
 	superseded := func(w fleet.Warning) bool { return outdated(o.state, w) }
 	warnings := slices.DeleteFunc(slices.Clone(o.warnings[n.Name]), superseded)
-	f := nodeObservation{n, o.latest[n.Name], warnings, o.external[n.Name], o.local[n.Name], o.placeholders}
+	f := nodeObservation{
+		n, o.latest[n.Name], warnings, o.external[n.Name], o.local[n.Name], o.placeholders, o.service(n.Name),
+	}
 	if f.boot.Local { // nothing that is expected of an agent's boot applies to it
 		f.local.boot, f.boot = f.boot, fleet.Boot{}
 	}
@@ -236,6 +251,7 @@ func (o Observations) View(n fleet.Node) NodeView {
 		Found:    f.boot.Health.Hardware,
 		HeldAt:   o.state.HeldAt(n.Name),
 		Degraded: f.faults(o.now),
+		JobList:  o.jobsOf(f),
 	}
 	for _, w := range f.warningsOf(o.now) {
 		view.Warnings = append(view.Warnings, w.Text)
@@ -278,6 +294,7 @@ type Brief struct {
 	Outdated bool           `json:"outdated,omitempty"` // it must boot to get its new image version or new files
 
 	RebootPending string `json:"reboot_pending,omitempty"` // those of NodeView, separated by ", "
+	Jobs          string `json:"jobs,omitempty"`           // those of NodeView, in words
 }
 
 // Brief returns the brief of a node.
@@ -292,6 +309,7 @@ func (o Observations) Brief(n fleet.Node) Brief {
 		Outdated: o.outdated(n.Name),
 
 		RebootPending: strings.Join(o.rebootPending(n.Name), ", "),
+		Jobs:          o.jobsOf(f).DescribeJobs(),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/node/pending"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -29,6 +30,8 @@ type scene struct {
 	ran      fleet.ImageRef
 	services fleet.Services
 	commands []fleet.Command // that follow the creation of the node
+	stages   []fleet.Stage   // that the node then enters in the operation op
+	jobs     scheduler.NodeJobs
 }
 
 // observeScene returns the observations of a scene after a change, and its node.
@@ -48,11 +51,15 @@ func observeScene(t *testing.T, change func(*scene)) (Observations, fleet.Node) 
 		fleet.PromoteImage{Image: "debian", Version: 2}, fleet.Put(fleet.ClusterSettings{Services: s.services}),
 		fleet.Put(s.node))
 	state = statetest.Apply(t, state, s.commands...)
+	for _, stage := range s.stages {
+		step := fleet.StepRollout{Name: "op", Stages: map[string]fleet.Stage{"n1": stage}, After: state.LastStep()}
+		state = statetest.Apply(t, state, step)
+	}
 	n, _ := state.Resolve("n1")
 	return New(NewRoster(state, state.ResolveAll()), Source{
 		Now: diagnosed, Latest: map[string]fleet.Boot{"n1": s.boot},
 		Warnings: map[string][]fleet.Warning{"n1": s.warnings},
-		Unknown:  s.unknown, Ran: func(string) fleet.ImageRef { return s.ran }, Pending: new(pending.Cache),
+		Unknown:  s.unknown, Ran: func(string) fleet.ImageRef { return s.ran }, Pending: new(pending.Cache), Jobs: s.jobs,
 	}), n
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/switchport"
 	"github.com/samara-hpc/samara/internal/disk/wipestatus"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
@@ -291,6 +292,8 @@ type Summary struct {
 
 	ProbesBlocked []string // see Liveness
 
+	Services map[string]map[string]int // by label, how many have each Liveness.Service
+
 	SecureBoot map[fleet.ImageRef][]string // those with that setting, by the image version that they boot next
 
 	RebootPending PendingReboots
@@ -345,6 +348,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 	s := Summary{
 		States:     map[string]int{},
 		Labels:     map[string]int{},
+		Services:   map[string]map[string]int{},
 		Unobserved: map[string]bool{},
 		Silent:     []string{},
 		Degraded:   []string{},
@@ -362,7 +366,11 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		d := f.diagnose(o.now)
 		l := f.liveness(d, o.now)
 		s.States[d.state]++
-		s.Labels[l.label(d.state)]++
+		label := l.label(d.state)
+		s.Labels[label]++
+		if l.Service != "" {
+			memo.Get(s.Services, label, func() map[string]int { return map[string]int{} })[l.Service]++
+		}
 		// Nothing about such a node needs attention. A firmware update that takes too long pauses its rollout.
 		if l.InMaintenance || l.UpdatingFirmware {
 			continue

@@ -16,6 +16,8 @@ type Roster struct {
 	local      map[string]localBoot     // the latter
 	secureBoot map[string]bool          // the nodes with that setting
 	own        map[string]netip.Addr    // see NodeView.OwnAddress
+
+	progress []map[string]fleet.NodeStage // of each unfinished operation
 }
 
 // An imageChoice has the settings that decide which image version a node boots.
@@ -33,6 +35,11 @@ func NewRoster(state fleet.State, nodes iter.Seq[fleet.Node]) Roster {
 		local:      map[string]localBoot{},
 		secureBoot: map[string]bool{},
 		own:        map[string]netip.Addr{},
+	}
+	for one := range state.Operations() {
+		if !one.State.Ended() {
+			r.progress = append(r.progress, one.Progress)
+		}
 	}
 	for n := range nodes {
 		if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 || state.AddressOf(i) != i.IP {

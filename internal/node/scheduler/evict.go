@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"path"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -52,25 +51,21 @@ func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]Turn
 	if err != nil {
 		return err
 	}
-	alike := map[[2]string][]string{} // by namespace and cause
+	alike := map[[2]string][]string{} // by reason and obstacle
 	for _, name := range slices.SortedFunc(maps.Keys(due), hostlist.Compare) {
 		n := due[name]
 		b, blocked := blockers[name]
 		n.Busy = blocked && (!b.Refused || !turns[name].EmptiesAll)
+		if b.Pod != "" { // View.Jobs names it, for those who may see its node
+			b.Cause = "pods: " + b.Cause
+		}
 		if view.Nodes[name] = n; n.Busy {
-			key := [2]string{path.Dir(b.Pod), b.Cause}
+			key := [2]string{"draining, held up by " + b.Cause, b.Obstacle}
 			alike[key] = append(alike[key], name)
 		}
 	}
-	for _, names := range alike {
-		b := blockers[names[0]]
-		switch {
-		case b.Pod != "" && len(names) > 1:
-			b.Cause = "pods such as " + b.Pod + ": " + b.Cause
-		case b.Pod != "":
-			b.Cause = "the pod " + b.Pod + ": " + b.Cause
-		}
-		view.Waits = append(view.Waits, Wait{names, "draining, held up by " + b.Cause, fleet.StageDrain, b.Obstacle})
+	for key, names := range alike {
+		view.Waits = append(view.Waits, Wait{names, key[0], fleet.StageDrain, key[1]})
 	}
 	return nil
 }

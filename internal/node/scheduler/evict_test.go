@@ -63,8 +63,8 @@ func TestNodesThatWaitForOneBudgetAreNamedTogether(t *testing.T) {
 	}
 	view.explainReturns(turns)
 	want := []Wait{
-		{[]string{"n9", "n10"}, "draining, held up by pods such as shop/web-a: budget web", fleet.StageDrain, ""},
-		{[]string{"n1"}, "draining, held up by the pod test/web-c: budget web", fleet.StageDrain, "two budgets"},
+		{[]string{"n9", "n10"}, "draining, held up by pods: budget web", fleet.StageDrain, ""},
+		{[]string{"n1"}, "draining, held up by pods: budget web", fleet.StageDrain, "two budgets"},
 		{[]string{"n2"}, "no network", fleet.StageReturn, ""},
 	}
 	if !reflect.DeepEqual(view.Waits, want) {

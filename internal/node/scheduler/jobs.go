@@ -20,7 +20,7 @@ type JobLister interface {
 type Job struct {
 	ID    string    `json:"id"`              // as squeue shows it, such as 4711, 4711_3 or 4711+1; NAMESPACE/NAME of a pod
 	Owner string    `json:"owner,omitempty"` // its user, or the controller of a pod, such as "ReplicaSet web-5d9c"
-	State string    `json:"state,omitempty"` // Slurm's word in lower case, such as running, suspended or completing
+	State string    `json:"state,omitempty"` // such as running, suspended or completing; of a pod, "eviction refused"
 	Ends  time.Time `json:"ends,omitzero"`   // when it reaches its time limit, by Slurm's clock; zero if it has none
 	Pod   bool      `json:"pod,omitempty"`
 }
@@ -65,11 +65,11 @@ func (j Job) cleaned() Job {
 }
 
 // longestFirst orders jobs by how long they may still take: those without a known end, those with one from the latest
-// on, and those that are completing.
+// on, and those that are completing or being evicted.
 func longestFirst(a, b Job) int {
 	rank := func(j Job) int {
 		switch {
-		case j.State == jobCompleting:
+		case j.State == jobCompleting, j.Pod && j.State == "":
 			return 2
 		case j.Ends.IsZero():
 			return 0

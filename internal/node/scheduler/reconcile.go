@@ -38,7 +38,8 @@ type View struct {
 	Waits   []Wait          // what a scheduler knows of the nodes that operations wait for
 
 	// Jobs are those of the nodes that operations are draining, by node. The job that may take longest is the first.
-	Jobs map[string][]Job
+	Jobs   map[string][]Job
+	Report JobReport // of Jobs, for all controllers
 
 	Failures map[fleet.Scheduler]string // why a scheduler did not answer, or did not do what it was asked
 	Statuses Statuses                   // for the problems of all controllers
@@ -151,6 +152,7 @@ func (r *Reconciler) Step(ctx context.Context) error {
 	}
 	view.Statuses, r.asked = r.statuses(view, nodes), nodes
 	view.explainReturns(orders.Turns)
+	view.Report = view.jobReport(orders.Turns)
 	r.view.Store(&view)
 	now := r.Now()
 	r.step, r.next, r.rest = step, now.Add(interval), now.Add(min(2*now.Sub(view.At), busyInterval))

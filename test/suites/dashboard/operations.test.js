@@ -24,7 +24,7 @@ test("an operator starts a maintenance, finds it on a node's page, and ends it",
   await operation(page, "maintenance-start").getByText("done, 2 of 2 nodes done").waitFor();
 
   await visit(page, "#/");
-  await page.getByRole("link", { name: "2 maintenance" }).click();
+  await page.getByRole("link", { name: "2 drained" }).click();
   await card(page, "Selected nodes").getByRole("link", { name: "c0010" }).click();
   for (const text of [markup, "root@local", "2099-01-31 09:00:00"]) {
     await card(page, "Maintenance").getByText(text).waitFor();

@@ -63,10 +63,10 @@ test("a maintenance and a burn-in show in the grid and on the pages of their nod
   await card(page, "Maintenance").getByText("replace the disk").waitFor();
   await inspect(page, "maintenance-node");
 
-  for (const [label, node] of [["maintenance", "c0002"], ["burn-in", "c0005"]]) {
+  for (const [label, row] of [["drained", "c0002 r0 maintenance, drained"], ["burn-in", "c0005 r0 burn-in"]]) {
     await visit(page, "#/");
     await page.getByRole("list", { name: "Legend" }).getByRole("link", { name: label }).click();
-    await card(page, "Selected nodes").getByRole("row", { name: `${node} r0 ${label}` }).waitFor();
+    await card(page, "Selected nodes").getByRole("row", { name: row }).waitFor();
   }
   await visit(page, "#/?select=@all");
   await page.locator(".menu summary", { hasText: "Power" }).click();

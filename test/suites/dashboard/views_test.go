@@ -5,6 +5,7 @@ package dashboard_test
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -49,4 +50,18 @@ func TestBurnInRepairAndClusterStop(t *testing.T) {
 	s.samara(t, "node", "set", "c0007", "--repair")
 	nodes.Nodes[7].SwitchOff()
 	s.browse(t, []string{"SCREENSHOTS=" + os.Getenv("SAMARA_SCREENSHOTS")}, "service.test.js")
+
+	const slurm = `#!/bin/sh
+case "$0 $*" in
+*squeue*) echo 'c0008|4711|RUNNING|NONE|<i>mia' ;;
+*show*) printf 'NodeName=%s\n   State=IDLE+DRAIN\n' c0008 c0009 ;;
+esac`
+	check(t, os.MkdirAll(s.Controllers[0].Bin, 0o755))
+	for _, name := range []string{"scontrol", "squeue"} {
+		check(t, os.WriteFile(filepath.Join(s.Controllers[0].Bin, name), []byte(slurm), 0o755))
+	}
+	s.samara(t, "node", "set", "c[0008-0009]", "--scheduler", "slurm")
+	nodes.Nodes[failingIndex].SwitchOff()
+	s.samara(t, "power", "off", failingNode, "--yes")
+	s.browse(t, []string{"SCREENSHOTS=" + os.Getenv("SAMARA_SCREENSHOTS")}, "jobs.test.js")
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -96,6 +97,37 @@ func TestSlurmUnderOtherNames(t *testing.T) {
 	s.sh(t, "sed -i 's/NodeHostName=w4[^ ]*/NodeHostName=w4/' /etc/slurm/slurm.conf; slurmctld")
 	s.awaitSlurm(t, drained, "GPU_3 w1 w1.hpc.example.org w4.other.example.org")
 	s.awaitProblems(t, "")
+}
+
+func TestEveryControllerNamesTheJobThatHoldsAMaintenance(t *testing.T) {
+	t.Parallel()
+	s := newSlurmScene(t, "jobs", `NodeName=c1 NodeHostName=w1 NodeAddr=127.0.0.1 Port=7001
+		NodeName=c2 NodeHostName=w2 NodeAddr=127.0.0.1 Port=7002
+		PartitionName=all Nodes=ALL Default=YES`)
+	for _, node := range []string{"w1", "w2"} {
+		s.other(node).boot(t, sound, "--scheduler", "slurm")
+	}
+	s.sh(t, "slurmd -N c1; slurmd -N c2")
+	job := s.sh(t, "sbatch --parsable --chdir=/tmp -w c1 --time=5:00:00 --wrap 'sleep infinity'")
+	s.awaitSlurm(t, "squeue --noheader --format=%T", "RUNNING")
+	s.samara(t, "maintenance", "start", "w[1-2]", "-m", "fan", "--detach")
+	named := "job " + job + ` of root \(until `
+	for _, h := range s.running() {
+		for command, want := range map[string]string{
+			"operation status": `(?s)1 of 2 nodes done, about 5 h left.*\nw1: ` + named,
+			"node list":        `w1 .* maintenance, draining: ` + named + `.*\nw2 .* maintenance, drained\n`,
+			"maintenance list": `w1 +draining: ` + named,
+			"node show w1":     "it is draining, and has " + named,
+			"explain w1":       "it is draining, and has " + named,
+		} {
+			eventually(t, h.Host.ID+" to show "+want, func() (bool, string) {
+				out := h.samara(t, strings.Fields(command)...) + "\n"
+				return regexp.MustCompile(want).MatchString(out), out
+			})
+		}
+	}
+	s.sh(t, "scancel "+job)
+	s.awaitOutput(t, "w[1-2]", []string{"node", "list", "&state=drained"})
 }
 
 // TestPowerSavingRebootsNodesForAJob runs the script of the manual for a job on a node that runs and one that sleeps.

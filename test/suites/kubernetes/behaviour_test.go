@@ -172,8 +172,9 @@ func (s *site) drainNamesPods(t *testing.T) {
 	s.await(t, "kubectl get pods --field-selector status.phase=Running -o name | wc -l", "^6$")
 	daemons := s.sh(t, "kubectl get pods -l app=agent -o name")
 	s.sh(t, "samara maintenance start c0000 -m fans --yes --detach")
-	s.await(t, "samara operation status", `c0000: draining, held up by the pod default/web-\S+ This pod has more than one`)
-	s.await(t, "samara problem list", `operation-blocked.* never evicts the pod default/web-`)
+	s.await(t, "samara operation status", `c0000: draining, held up by pods: This pod has more than one`)
+	s.await(t, "samara operation status", `c0000: pod default/web-\S+ .*\(eviction refused\)`)
+	s.await(t, "samara problem list", `operation-blocked.* never evicts a pod .* in the namespace default`)
 	s.sh(t, "kubectl delete pdb two")
 	for _, s.asked = range s.cluster.Controllers {
 		s.await(t, "samara operation status", `pod default/web-\S+ The disruption budget one needs 1 healthy pods`)

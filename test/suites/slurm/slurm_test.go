@@ -106,6 +106,15 @@ func (c *cluster) check(name string, want scheduler.Node) {
 	}
 }
 
+// checkJobs compares the jobs of a node.
+func (c *cluster) checkJobs(name, want string) {
+	c.t.Helper()
+	c.nodes()
+	if got := scheduler.DescribeJobs(c.Jobs(name)); got != want {
+		c.t.Fatalf("%s: got %q, want %q", name, got, want)
+	}
+}
+
 func (c *cluster) drain(reason string, nodes ...string) {
 	c.t.Helper()
 	if err := c.Drain(c.t.Context(), nodes, reason); err != nil {
@@ -149,14 +158,17 @@ func TestDrainedNodeIsBusyUntilItsJobHasEnded(t *testing.T) {
 	c.drain("fan", "n1")
 	busy := scheduler.Node{Drained: true, Own: true, Reason: "fan", Busy: true}
 	c.check("n1", busy)
+	c.checkJobs("n1", "job "+first+" of root (no time limit)")
 	second := c.submit("-w n1")
 
 	c.run("scontrol suspend " + first)
 	c.awaitState("n1", "IDLE+DRAIN")
 	c.check("n1", busy)
+	c.checkJobs("n1", "job "+first+" of root (suspended)")
 	c.run("scontrol resume " + first + "; touch /tmp/end")
 	c.awaitJob(first, "COMPLETING")
 	c.check("n1", busy)
+	c.checkJobs("n1", "job "+first+" of root (completing)")
 	c.run("touch /tmp/cleaned")
 	c.awaitJob(first, "COMPLETED")
 	c.check("n1", own("fan"))
@@ -165,6 +177,23 @@ func TestDrainedNodeIsBusyUntilItsJobHasEnded(t *testing.T) {
 	c.undrain("n1")
 	c.awaitJob(second, "COMPLETED")
 	c.check("n1", scheduler.Node{})
+}
+
+func TestJobsOfAllKindsAreNamedWithTheirEnds(t *testing.T) {
+	c := start(t, "SchedulerParameters=batch_sched_delay=0,bf_interval=1\nSelectTypeParameters=CR_CPU\n"+
+		"NodeName=n[1-4] Port=[7001-7004] CPUs=2\nPartitionName=all Nodes=ALL Default=YES", "n1", "n2", "n3", "n4")
+	job := func(id string) string {
+		c.awaitJob(id, "RUNNING")
+		end := c.run("TZ=UTC SLURM_TIME_FORMAT='%F %R' squeue --noheader --format=%e --jobs=" + id)
+		return "job " + id + " of root (until " + end + " UTC)"
+	}
+	wide := job(c.submit(`-w n[1-2] --time=2-0 --job-name=$'x\nn4|9|RUNNING|NONE|eve\e[2J'`))
+	task := job(c.submit("-w n1 --time=10 --array=3-3") + "_3")
+	mixed := c.submit("-w n3 --time=20 : -w n4 --time=20")
+	c.checkJobs("n1", wide+", "+task)
+	c.checkJobs("n2", wide)
+	c.checkJobs("n3", job(mixed+"+0"))
+	c.checkJobs("n4", job(mixed+"+1"))
 }
 
 func TestReasonIsReadBackAsItWasGiven(t *testing.T) {

@@ -68,12 +68,9 @@ function shareChart(description, total, picture) {
   return chart(description, picture, ["0", count(total, "node")]);
 }
 
-/**
- * Counts the ready nodes, whichever look they have. The page has no other meaning of "ready".
- * @param {Counts} counts
- */
-function countReady(counts) {
-  return [looks.ready, ...readyVariants].reduce((sum, look) => sum + (counts.get(look) ?? 0), 0);
+/** Counts the ready nodes, whichever look they have. The page has no other meaning of "ready". */
+function countReady() {
+  return cluster.count(labelOf).get("ready") ?? 0;
 }
 
 /** @param {Counts} counts */
@@ -84,7 +81,7 @@ function nodesTile(counts) {
   const parts = present.map((look) => [look.tone, counts.get(look) ?? 0]);
   const alarms = present.filter((look) => look.tone === "bad")
     .map((look) => h("span.alarm.bad", {}, `${number(counts.get(look) ?? 0)} ${look.label}`));
-  return tile("Ready", number(countReady(counts)), `of ${count(total, isSelected() ? "selected node" : "node")}`,
+  return tile("Ready", number(countReady()), `of ${count(total, isSelected() ? "selected node" : "node")}`,
     shareChart("The shares of the states in the legend", total, bar(total, ...parts)), alarms);
 }
 
@@ -155,7 +152,7 @@ function legend(counts) {
   const entry = (look, n = counts.get(look) ?? 0) =>
     h(`${look.select ? "a" : "span"}${look.urgent ? `.urgent.${look.tone}` : ""}`,
       { href: look.select && selectionHref(look.select) }, symbol(look), h("strong", {}, number(n)), " ", look.label);
-  const variants = readyVariants.filter((look) => counts.has(look)), ready = countReady(counts);
+  const variants = readyVariants.filter((look) => counts.has(look)), ready = countReady();
   const readyItem = ready > 0 && h("li", {}, entry(looks.ready, ready), variants.length > 0 &&
     [h("span.muted", {}, "(including"), h("ul.legend", {}, variants.map((look) => h("li", {}, entry(look))))]);
   return h("ul.legend", { "aria-label": "Legend" }, loudestFirst.map((look) =>

@@ -148,7 +148,7 @@ function tooltip() {
     names.includes(cursor) && `${count(names.length, "node")} selected`];
   return h("div.cursor", { style: covering(face(spot, layout.pitch)) },
     h(spot.x > canvas.clientWidth / 2 ? "div.tooltip.left" : "div.tooltip", {},
-      h("strong", {}, cursor), " ", describe(cell),
+      h("strong", {}, cursor), " ", describe(cell), cell.jobs && h("div", {}, cell.jobs),
       h("div.muted", {}, details.filter(Boolean).join(" · "))));
 }
 

@@ -20,6 +20,8 @@ const disc = "M0 5a5 5 0 0 0 10 0A5 5 0 0 0 0 5z";
 const hourglass = "M0 0h10L6.5 5 10 10H0l3.5-5z";
 const exclamation = "M4.1 1.3h1.8v4.6H4.1zM4.1 7h1.8v1.7H4.1z";
 const pause = "M.7 0H4v10H.7zM6 0h3.3v10H6z";
+const funnel = "M0 0h10v2.5L6.5 6v4h-3V6L0 2.5z";
+const dashes = "M0 4h4v2H0zM6 4h4v2H6z";
 const bolt = "M7.5 0 .5 6H4l-1.5 4 7-6H6z";
 const arrow = "M5 0l5 5.5H7V10H3V5.5H0z";
 const minus = "M2 4.1h6v1.8H2z";
@@ -35,7 +37,10 @@ export const looks = {
   starting: { label: "starting", tone: "late", shape: disc },
   "burn-in": { label: "burn-in", tone: "service", shape: bolt, select: "&state=burn-in" },
   updating: { label: "updating firmware", tone: "service", shape: arrow, select: "&state=updating" },
-  maintenance: { label: "maintenance", tone: "service", shape: pause, select: "&state=maintenance" },
+  draining: { label: "draining", tone: "warn", shape: funnel, select: "&state=draining" },
+  waiting: { label: "awaiting maintenance", tone: "warn", shape: "M1 0l9 5-9 5z", select: "&state=waiting" },
+  drained: { label: "drained", tone: "service", shape: pause, select: "&state=drained" },
+  parked: { label: "off in maintenance", tone: "service", shape: dashes, select: "&state=maintenance,&state=off" },
   degraded: { label: "degraded", tone: "warn", shape: "M0 0h4.5v5.5H10V10H0z", select: "&degraded=true" },
   quarantined: { label: "quarantined", tone: "apart", shape: diamond, select: "&state=quarantined", urgent: true },
   stuck: { label: "stuck", tone: "warn", shape: "M5 0l5 9.5H0z", select: "&state=stuck", urgent: true },
@@ -81,6 +86,9 @@ export function labelOf(cell) {
  * @returns {Look}
  */
 export function lookOf(cell) {
+  if (cell.service && ["ready", "local", "external", "maintenance"].includes(labelOf(cell))) {
+    return cell.service === "off" ? looks.parked : looks[cell.service];
+  }
   if (labelOf(cell) !== "ready") return byState.get(labelOf(cell)) ?? looks.starting;
   if (cell.degraded) return looks.degraded;
   return cell.pending ? looks.pending : cell.reboot_pending ? looks.reboot : looks.ready;
@@ -93,7 +101,8 @@ export function lookOf(cell) {
 export function describe(cell) {
   return [
     cell.label === "unknown" ? `unknown, last ${cell.state}` : labelOf(cell),
-    cell.label === "maintenance" && (cell.down ?? (cell.burning_in ? "burn-in" : cell.state)),
+    cell.service,
+    cell.label === "maintenance" && cell.service !== "off" && (cell.down ?? (cell.burning_in ? "burn-in" : cell.state)),
     cell.flapping && cell.label !== "flapping" && "flapping",
     cell.degraded && "degraded",
     cell.pending ? "awaiting rollout" : cell.reboot_pending && `reboot pending (${cell.reboot_pending})`,

@@ -35,6 +35,7 @@ export function nodeView({ name, query }) {
   return [
     h("div.heading", {}, h("h1", {}, name), stateOf(cell), since && note(`for ${age(since, cluster.now)}`),
       h("div.buttons", {}, nodeMenus(name))),
+    cell.jobs && h("p.notice.warn", {}, `This node is draining, and has ${cell.jobs}.`),
     h("nav.sections", { "aria-label": "Sections" },
       h("a", { href: href("nodes", name), "aria-current": !atConsole && "page" }, "Overview"),
       h("a", { href: href("nodes", name, { tab: "console" }), "aria-current": atConsole && "page" },
@@ -69,7 +70,7 @@ function overview(name, path, node, query) {
   /** @type {Loaded<Api.EventPage>} */
   const events = load("/v1/events", 5000, { select: name, limit: 15 });
   return [
-    maintenance(node.value?.maintenance),
+    maintenance(node.value),
     replacementCard(node.value?.maintenance),
     loaded(explanation, problems),
     h("div.split", {},
@@ -97,9 +98,10 @@ function problems({ problems, obstacles }) {
   return [problemList(problems ?? []), warnings(obstacles?.filter((text) => !repeated(text)))];
 }
 
-/** @param {Api.Maintenance | undefined} m */
-function maintenance(m) {
-  return m && card("Maintenance", m.stage && badge("warn", "jobs may still run"), facts({
+/** @param {Api.NodeView | undefined} n */
+function maintenance(n) {
+  const m = n?.maintenance, mayHaveJobs = n?.service === "waiting" || n?.service === "draining";
+  return m && card("Maintenance", mayHaveJobs && badge("warn", "jobs may still run"), facts({
     Reason: m.reason,
     By: m.author,
     Since: timeOf(m.since),

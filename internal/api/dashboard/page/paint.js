@@ -61,7 +61,7 @@ export function paint(canvas, layout, width, selected) {
       pen.globalAlpha = excluded ? 0.15 : 1;
       let symbol = { x: box.x, y: box.y, size: box.width };
       if (block.spots[i].place) symbol = paintServer(brush, box, name, look.urgent);
-      else if (pitch >= tilePitch) symbol = paintTile(brush, box, name, labelOf(cell));
+      else if (pitch >= tilePitch) symbol = paintTile(brush, box, name, cell.service ?? labelOf(cell));
       stamp(pen, look.shape, symbol);
       const needsHalo = box.width < (block.spots[i].place ? widthWithName : widthWithoutHalo);
       if (look.urgent && !excluded && needsHalo) urgent.push({ ...symbol, colour });

@@ -236,7 +236,8 @@ function heading(view, { name, title }) {
 function content(view, column, node, value) {
   const cell = cluster.cells.get(node);
   switch (column) {
-    case "state": return cell ? stateOf(cell) : value;
+    case "state":
+      return cell ? [stateOf(cell), cell.jobs && h("div.muted.clip", { title: cell.jobs }, cell.jobs)] : value;
     case "running": return imageLink(cell ? cell.running : value);
     case "rack": return value && h("a", { href: link(view, { select: rackSelection(value) }) }, value);
     default: return value.length > 30 ? h("span.clip", { title: value }, value) : value;
