@@ -49,6 +49,7 @@ func newSceneOn(t *testing.T, family lab.Family, controllers int) *scene {
 	network, dir := family.NetworkFor(t, "samara-dashboard")
 	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
+	cluster.Controllers[0].Bin = filepath.Join(dir, "bin")
 	check(t, cluster.Form(t.Context(), "lab", ""))
 	return &scene{cluster, network, dir}
 }
