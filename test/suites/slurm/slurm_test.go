@@ -183,8 +183,12 @@ func TestJobsOfAllKindsAreNamedWithTheirEnds(t *testing.T) {
 	c := start(t, "SchedulerParameters=batch_sched_delay=0,bf_interval=1\nSelectTypeParameters=CR_CPU\n"+
 		"NodeName=n[1-4] Port=[7001-7004] CPUs=2\nPartitionName=all Nodes=ALL Default=YES", "n1", "n2", "n3", "n4")
 	job := func(id string) string {
-		c.awaitJob(id, "RUNNING")
-		end := c.run("TZ=UTC SLURM_TIME_FORMAT='%F %R' squeue --noheader --format=%e --jobs=" + id)
+		// With --jobs, squeue would show all components of a heterogeneous job.
+		field := func(format string) string {
+			return "TZ=UTC SLURM_TIME_FORMAT='%F %R' squeue -h -o '%i " + format + "' | sed -n 's/^" + id + " //p'"
+		}
+		c.await(field("%T"), "RUNNING")
+		end := c.run(field("%e"))
 		return "job " + id + " of root (until " + end + " UTC)"
 	}
 	wide := job(c.submit(`-w n[1-2] --time=2-0 --job-name=$'x\nn4|9|RUNNING|NONE|eve\e[2J'`))
