@@ -37,7 +37,7 @@ func (c Cluster) addJobs(view *RolloutView) {
 	for i, wave := range r.Waves {
 		for _, node := range wave {
 			stage, b := r.Progress[node].Stage, c.Latest[node]
-			isDraining := stage == fleet.StageDrain || byCommand[node]
+			isDraining := stage == fleet.StageDrain || byCommand[node] || c.Jobs[node].JobCount > 0 && isWatched(r, node)
 			isLater := i >= r.Wave() || stage == fleet.StageWaiting
 			if !isDraining && (!isLater || view.DrainsLater) {
 				continue
