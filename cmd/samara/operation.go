@@ -48,15 +48,17 @@ func newOperationList(a *app) *cobra.Command {
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		if reports {
 			rows, err := api.ListReports.Get(ctx, c)
-			return operationList(rows, rows), err
+			t, names := operationTable(rows)
+			return result{data: rows, table: t, names: names}, err
 		}
 		all, err := c.Operations(ctx, "")
-		return operationList(all, mapSlice(all, api.RolloutView.Row)), err
+		t, names := operationTable(mapSlice(all, api.RolloutView.Row))
+		return result{data: all, table: t, names: names}, err
 	})
 }
 
-func operationList(data any, rows []rollout.ListedOperation) result {
-	t := table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
+func operationTable(rows []rollout.ListedOperation) (t table, names []string) {
+	t = table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
 	for _, r := range rows {
 		start := ago(r.Started, time.Now())
 		if r.State == fleet.RolloutScheduled {
@@ -64,7 +66,7 @@ func operationList(data any, rows []rollout.ListedOperation) result {
 		}
 		t.add(r.Name, string(r.State), fmt.Sprintf("%d/%d", r.Done, r.Count), fmt.Sprint(r.Failed), start, r.Nodes)
 	}
-	return result{data: data, table: t, names: mapSlice(rows, func(r rollout.ListedOperation) string { return r.Name })}
+	return t, mapSlice(rows, func(r rollout.ListedOperation) string { return r.Name })
 }
 
 func newOperationSkip(a *app) *cobra.Command {

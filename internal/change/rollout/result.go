@@ -310,9 +310,9 @@ type ListedOperation struct {
 	Started time.Time          `json:"started"`
 	At      time.Time          `json:"at,omitzero"` // see fleet.Schedule
 	Nodes   string             `json:"nodes"`       // cut as by fleet.FoldNames
-	Count   int                `json:"count"`
-	Done    int                `json:"done"`
-	Failed  int                `json:"failed"`
+	Count   int                `json:"node_count"`
+	Done    int                `json:"done_count"`
+	Failed  int                `json:"failed_count"`
 }
 
 // Row returns the row of v in a list.
