@@ -216,7 +216,8 @@ func TestARolloutShowsHowFarItsNodesAreWithTheImage(t *testing.T) {
 				=> [c1 c2] fetching in the cache, 50% | awaited c2
 		prefetch store=cache image=debian:2, rollout prefetch=true:
 			at booted => [c1] fetching in the cache, 0% | awaited c1
-			prefetch swarm.have=1 => [c1] fetching in the cache, 0% | awaited c1
+			prefetch swarm.have=1 swarm.from_peers=1 => [c1] fetching in the cache, 100% | awaited c1
+			prefetch swarm.have=1 => [c1] fetching in the cache | awaited c1
 			prefetch swarm.paused=jobs => [c1] fetching in the cache, 0%, paused: jobs | awaited c1
 			prefetch swarm.paused=jobs swarm.complete => [c1] complete in the cache
 			prefetch stalled failure=slow => [c1] stalled in the cache, 0%, slow
