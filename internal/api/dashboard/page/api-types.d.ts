@@ -7,6 +7,11 @@ declare namespace Api {
     target?: Target;
     untried?: string[];
   }
+  interface Acceptance {
+    accepted: EnrolledTPM[] | null;
+    dry_run?: boolean;
+    revision: number;
+  }
   interface ApiDownload {
     controller_rate: number;
     eta_ns?: number;
@@ -178,6 +183,7 @@ declare namespace Api {
     commands: string[] | null;
     conditions: string[] | null;
     consequences?: string[];
+    digest?: string;
     inherited?: Difference[];
     objects: number;
     question?: string;
@@ -271,6 +277,24 @@ declare namespace Api {
     partitions?: Partition[];
     wipe_table?: boolean;
   }
+  interface DiskChoice {
+    fingerprint?: string;
+    holds?: DiskContent[];
+    left_out?: string;
+    local: boolean;
+    model?: string;
+    name: string;
+    serial: string;
+    size: number;
+  }
+  interface DiskContent {
+    in_use?: string;
+    label?: string;
+    level?: string;
+    members?: number;
+    type?: string;
+    uuid?: string;
+  }
   interface DiskStatus {
     failure?: string;
     fallback?: string;
@@ -289,6 +313,14 @@ declare namespace Api {
   interface Effect {
     fields: Field[] | null;
     nodes: string[] | null;
+  }
+  interface EnrolledTPM {
+    by?: string;
+    ca?: string;
+    enrolled?: string;
+    firmware: Firmware;
+    key: string;
+    node: string;
   }
   interface ErasedDisk {
     failure?: string;
@@ -402,6 +434,7 @@ declare namespace Api {
   }
   interface Form {
     fields: Input[] | null;
+    groups?: string[];
     objects: number;
     revision: number;
     values: SharedValue[] | null;
@@ -413,6 +446,7 @@ declare namespace Api {
     excluded?: boolean;
     flapping?: boolean;
     in_maintenance?: boolean;
+    jobs?: string;
     label?: string;
     local_system?: string;
     nodes: string[] | null;
@@ -421,6 +455,7 @@ declare namespace Api {
     probes_blocked?: boolean;
     reboot_pending?: string;
     running?: string;
+    service?: string;
     state: string;
     unconfirmed?: boolean;
     unordered_reboots?: number;
@@ -457,9 +492,15 @@ declare namespace Api {
     kind: string;
     operation?: Operation;
     renamed?: NewName[];
+    reverts?: number;
     revision: number;
+    rolls_back_to?: number;
     who: string;
     why?: string;
+  }
+  interface HoldNodes {
+    hold: boolean;
+    names: string[] | null;
   }
   interface ImageVersion {
     agent: string;
@@ -488,10 +529,18 @@ declare namespace Api {
   }
   interface Input {
     doc: string;
+    group?: string;
     kind: string;
+    labels: string[] | null;
     path: string;
     secret?: boolean;
     suggestions?: string[];
+  }
+  interface Installation {
+    image?: string;
+    note?: string;
+    verdict: string;
+    version?: string;
   }
   interface Interface {
     aliases?: string[];
@@ -523,6 +572,18 @@ declare namespace Api {
     usual: string;
     value: string;
     what: string;
+  }
+  interface Job {
+    ends?: string;
+    id: string;
+    owner?: string;
+    pod?: boolean;
+    state?: string;
+  }
+  interface JobGroup {
+    job_count?: number;
+    jobs?: Job[];
+    nodes: string;
   }
   interface Kernel {
     agent: string;
@@ -694,6 +755,8 @@ declare namespace Api {
     in_maintenance?: boolean;
     init?: string;
     interfaces?: Interface[];
+    job_count?: number;
+    jobs?: Job[];
     kernel_args?: string[];
     kernel_version?: string;
     kexec?: boolean;
@@ -733,6 +796,7 @@ declare namespace Api {
     secrets?: string[];
     secure_boot?: boolean;
     seed_after_boot?: string;
+    service?: string;
     since?: string;
     state: string;
     stored?: string[];
@@ -748,6 +812,12 @@ declare namespace Api {
     uuid?: string;
     warnings?: string[];
     zeros?: string[];
+  }
+  interface NodesResult {
+    at?: string;
+    nodes: string;
+    outcome: string;
+    reason?: string;
   }
   interface Obstacle {
     nodes: string[] | null;
@@ -772,7 +842,10 @@ declare namespace Api {
     was?: number;
   }
   interface OperationRequest {
+    at?: string;
     burn_in?: boolean;
+    deadline_ns?: number;
+    end_jobs?: boolean;
     no_drain?: boolean;
     no_power?: boolean;
     no_reboot?: boolean;
@@ -846,6 +919,7 @@ declare namespace Api {
     fix: string;
     node_count: number;
     nodes: string[] | null;
+    remedies?: Remedy[];
     select?: string;
     severity: string;
     silence?: Silence;
@@ -865,6 +939,23 @@ declare namespace Api {
     leader: string;
     revision: number;
     silenced: number;
+  }
+  interface PackageGroup {
+    next: Installation;
+    nodes: string[] | null;
+    now: Installation;
+  }
+  interface PackageSurvey {
+    older_next: string[] | null;
+    older_now: string[] | null;
+    packages: PackageVersions[] | null;
+    unchecked: string[] | null;
+    warnings?: string[];
+  }
+  interface PackageVersions {
+    groups: PackageGroup[] | null;
+    minimum?: string;
+    name: string;
   }
   interface Part {
     firmware?: string;
@@ -929,6 +1020,11 @@ declare namespace Api {
     question: string;
     warnings: string[] | null;
   }
+  interface PowerRequest {
+    action: string;
+    force?: boolean;
+    nodes: string[] | null;
+  }
   interface PowerResult {
     cause?: string;
     certificate?: string;
@@ -950,6 +1046,7 @@ declare namespace Api {
     image: string;
     nodes: string[] | null;
     reason?: string;
+    reused_bytes?: number;
     size_bytes: number;
     state: string;
     store?: string;
@@ -967,6 +1064,7 @@ declare namespace Api {
     code: string;
     fix: string;
     nodes: string[] | null;
+    remedies?: Remedy[];
     severity: string;
     silence?: Silence;
     since?: string;
@@ -1073,12 +1171,45 @@ declare namespace Api {
     node: string;
     reason: string;
   }
+  interface Refreshed {
+    failures?: RefreshFailure[];
+    reboot?: string[];
+    repaired?: Shared[];
+    unchecked?: string[];
+  }
+  interface Remedy {
+    allowed: boolean;
+    body?: unknown;
+    command?: string;
+    label: string;
+    needs_reason?: boolean;
+    page?: string;
+    role: string;
+    route?: string;
+  }
   interface Replacement {
     at?: string;
     author?: string;
     certificate?: string;
     macs?: Record<string, string>;
     revision?: number;
+  }
+  interface ReplacementChange {
+    as_booted?: string[];
+    boots?: NextBoot[];
+    changed: Difference[] | null;
+    dry_run?: boolean;
+    effects?: Effect[];
+    held?: string[];
+    kept?: string[];
+    not_running?: string[];
+    overlay_nodes?: string[];
+    preserved?: ManagedGroup[];
+    replacement: Replacement;
+    revision: number;
+    series?: Series[];
+    stored?: string[];
+    warnings?: string[];
   }
   interface ReportStep {
     at: string;
@@ -1087,6 +1218,9 @@ declare namespace Api {
   interface Return {
     nodes: string[] | null;
     to?: Target;
+  }
+  interface RevertRequest {
+    revision: number;
   }
   interface Rights {
     administer: boolean;
@@ -1112,6 +1246,10 @@ declare namespace Api {
     phases: PhaseEvent[] | null;
     wave: number;
   }
+  interface RolloutChange {
+    force?: boolean;
+    state: string;
+  }
   interface RolloutFact {
     name: string;
     text: string;
@@ -1130,6 +1268,7 @@ declare namespace Api {
     deadline_ns?: number;
     description?: Description;
     downloads?: Download[];
+    drains_later?: boolean;
     end_jobs?: boolean;
     ended?: string;
     ending_jobs?: boolean;
@@ -1137,8 +1276,11 @@ declare namespace Api {
     evidence?: string;
     failed?: Record<string, string>;
     forgiven?: number;
+    freezing?: boolean;
+    frozen?: boolean;
     image?: string;
     in_maintenance?: string[];
+    jobs?: JobGroup[];
     lacking?: string[];
     left_out?: Record<string, Omission>;
     limits?: string[];
@@ -1146,6 +1288,7 @@ declare namespace Api {
     method?: string;
     moves?: string[];
     name: string;
+    not_frozen?: string;
     obstacle?: string;
     off: string[] | null;
     omitted?: Wait[];
@@ -1162,6 +1305,7 @@ declare namespace Api {
     reason?: string;
     remaining_ns?: number;
     replaces?: number;
+    results?: NodesResult[];
     revision?: number;
     rollback?: Target;
     silent?: string[];
@@ -1177,6 +1321,7 @@ declare namespace Api {
     superseded?: boolean;
     timeout_ns: number;
     undoes?: string[];
+    unpredictable?: string;
     unseen?: string[];
     until?: string;
     update?: Update;
@@ -1220,6 +1365,7 @@ declare namespace Api {
     deadline_ns?: number;
     description?: Description;
     downloads?: Download[];
+    drains_later?: boolean;
     end_jobs?: boolean;
     ended?: string;
     ending_jobs?: boolean;
@@ -1227,8 +1373,11 @@ declare namespace Api {
     evidence?: string;
     failed?: Record<string, string>;
     forgiven?: number;
+    freezing?: boolean;
+    frozen?: boolean;
     image?: string;
     in_maintenance?: string[];
+    jobs?: JobGroup[];
     lacking?: string[];
     left_out?: Record<string, Omission>;
     limits?: string[];
@@ -1264,6 +1413,7 @@ declare namespace Api {
     superseded?: boolean;
     timeout_ns: number;
     undoes?: string[];
+    unpredictable?: string;
     unseen?: string[];
     until?: string;
     update?: Update;
@@ -1375,6 +1525,11 @@ declare namespace Api {
     reason: string;
     select?: string;
     subject?: string;
+  }
+  interface Skip {
+    nodes: string[] | null;
+    notes: string[] | null;
+    operation: string;
   }
   interface Statistics {
     from_controllers: number;
@@ -1541,6 +1696,17 @@ declare namespace Api {
     parts_ns: number[] | null;
     ready: number;
     took_ns: number;
+  }
+  interface WipeChange {
+    dry_run?: boolean;
+    nodes: WipeNode[] | null;
+    revision: number;
+    warnings?: string[];
+  }
+  interface WipeNode {
+    disks?: DiskChoice[];
+    name: string;
+    seen?: string;
   }
   interface WipeReport {
     order: string;
