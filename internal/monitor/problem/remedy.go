@@ -96,23 +96,23 @@ func endMaintenance(t target) Remedy {
 
 // atOnce is a plain power command, which needs no quorum, and keeps no limits.
 func atOnce(label string, action power.Action, t target) Remedy {
-	args := []string{"power", string(action), t.selection}
-	if action == powerplan.Reboot {
-		args = args[1:]
-	}
-	return post(label, fleet.UserTechnician, "/v1/power", object{"action": action, "nodes": t.nodes}, args...)
+	body := object{"action": action, "nodes": t.nodes}
+	return post(label, fleet.UserTechnician, "/v1/power", body, "power", string(action), t.selection)
 }
 
-// restart restarts one node at once. Several take an operation, which waits for jobs, and keeps budgets and the pace.
-func restart(label string, action power.Action, t target) Remedy {
+// reboot is for nodes that may have jobs. It is an operation, which waits for them, and keeps budgets and the pace.
+func reboot(t target) Remedy {
+	return operate("Reboot", rollout.OperationRequest{Purpose: fleet.PurposeReboot, Power: powerplan.Reboot})(t)
+}
+
+// powerCycle is for nodes that do not run. One is restarted at once, and several take an operation.
+func powerCycle(t target) Remedy {
 	if len(t.nodes) == 1 {
-		return atOnce(label, action, t)
+		return atOnce("Power cycle", power.Cycle, t)
 	}
-	return operate(label, rollout.OperationRequest{Purpose: fleet.PurposeReboot, Power: action})(t)
+	return operate("Power cycle", rollout.OperationRequest{Purpose: fleet.PurposeReboot, Power: power.Cycle})(t)
 }
 
-func reboot(t target) Remedy     { return restart("Reboot", powerplan.Reboot, t) }
-func powerCycle(t target) Remedy { return restart("Power cycle", power.Cycle, t) }
 func powerOff(t target) Remedy   { return atOnce("Power off", power.Off, t) }
 func checkPower(t target) Remedy { return atOnce("Check power", power.Status, t) }
 

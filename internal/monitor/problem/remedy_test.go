@@ -43,9 +43,10 @@ func TestRemediesOfConditions(t *testing.T) {
 		"another TPM": {nodestate.NotAdmitted, "n1", nodestate.Offer{Unaccepted: nodestate.OtherTPM},
 			"node attest n1 --accept-tpm"},
 		"other firmware": {nodestate.NotAttested, "n1", nodestate.Offer{Unaccepted: nodestate.OtherFirmware},
-			"node attest n1 --accept-firmware; reboot n1"},
-		"a new machine":    {nodestate.NewMachine, "n1", machine, "node set n1 --interface eth0.5 --mac 02:00:00:00:00:07"},
-		"a BMC that fails": {cause: nodestate.BMCFailed, nodes: "n1", want: "reboot n1; node set n1 --bmc-write=false"},
+			"node attest n1 --accept-firmware; reboot n1 --drain"},
+		"a new machine": {nodestate.NewMachine, "n1", machine, "node set n1 --interface eth0.5 --mac 02:00:00:00:00:07"},
+		"a BMC that fails": {cause: nodestate.BMCFailed, nodes: "n1",
+			want: "reboot n1 --drain; node set n1 --bmc-write=false"},
 	} {
 		f := healthy(t, 0)
 		f.fail(c.cause, "why", strings.Fields(c.nodes)...)
@@ -63,9 +64,9 @@ func TestARemedyHasTheNodesThatTheUserSees(t *testing.T) {
 	f.apply(t, fleet.SilenceProblem{Code: "agent-outdated", Nodes: []string{"n3"}, Until: now.Add(time.Hour), Reason: "r"})
 	for want, q := range map[string]Query{
 		"reboot 'n[1-2]' --drain": {},
-		"reboot n1":               {Node: "n1"},
-		"reboot n2":               {Among: map[string]bool{"n2": true, "n3": true}},
-		"reboot n3":               {Silenced: true},
+		"reboot n1 --drain":       {Node: "n1"},
+		"reboot n2 --drain":       {Among: map[string]bool{"n2": true, "n3": true}},
+		"reboot n3 --drain":       {Silenced: true},
 	} {
 		if got := commands(Check(f).Problems(q)); got != want {
 			t.Errorf("%+v: got %q, want %q", q, got, want)

@@ -552,7 +552,7 @@ var causes = map[problem.Code]cause{
 		make: bootsWith(func(r *fleet.Report) {
 			r.Faults = []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home", Reason: "not mounted"}}
 		}),
-		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot homeless", "--yes") }},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot homeless --drain", "--yes") }},
 	"node-drifted": {in: nodeScene, node: "edited",
 		make: bootsWith(func(r *fleet.Report) { r.Files.Drift = "/etc/hosts" }),
 		fix: func(t *testing.T, x *trial) {
@@ -566,7 +566,7 @@ var causes = map[problem.Code]cause{
 		make: func(t *testing.T, x *trial) {
 			x.boot(t, func(r *fleet.Report) { r.Health.Compared = false }, "--on-fault", "quarantine")
 		},
-		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot ancient", "--yes") }},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot ancient --drain", "--yes") }},
 	"wrong-mac": {in: nodeScene, node: "typo",
 		make: func(t *testing.T, x *trial) {
 			m := x.add(t, "--mac", "52:54:aa:bb:cc:d1")
@@ -625,19 +625,19 @@ var causes = map[problem.Code]cause{
 		fix: func(t *testing.T, x *trial) { x.undo(); x.fixes(t, "samara network set hall --dhcp proxy") }},
 	"user-ports": {in: nodeScene, node: "open",
 		make: bootsWith(func(r *fleet.Report) { r.UserPorts = 80 }),
-		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot open", "--yes") }},
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot open --drain", "--yes") }},
 	"disk-fallback": {in: nodeScene, node: "diskless",
 		make: bootsWith(func(r *fleet.Report) { r.Disks.Fallback = "read /dev/nvme0n1p1: input/output error" }),
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, "samara node disks diskless")
-			x.fixes(t, "samara reboot diskless", "--yes")
+			x.fixes(t, "samara reboot diskless --drain", "--yes")
 		}},
 	"bmc-failed": {in: nodeScene, node: "unmanaged",
 		make: func(t *testing.T, x *trial) {
 			failed := fleet.BMCReport{State: fleet.BMCFailed, Failure: "the kernel finds no BMC (/dev/ipmi0)"}
 			x.boot(t, func(r *fleet.Report) { r.BMC = failed }, "--ipmiwrite")
 		},
-		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot unmanaged", "--yes") }},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot unmanaged --drain", "--yes") }},
 	// The first daily check comes late, so a command finds the fault.
 	"bmc-unusable": {in: oldScene, node: "mistyped",
 		make: func(t *testing.T, x *trial) {
@@ -703,7 +703,7 @@ var causes = map[problem.Code]cause{
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node wipe rented --cancel") }},
 	"swarm-blocked": {in: nodeScene, node: "walled",
 		make: bootsWith(func(r *fleet.Report) { r.Swarm.FromHTTPS, r.Swarm.FromOrigin = r.Swarm.FromOrigin, 0 }),
-		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot walled", "--yes") }},
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot walled --drain", "--yes") }},
 	// An agent reports a ban for an hour. This one stops at once. The suite swarmlab has real bans.
 	"peer-banned": {in: nodeScene, subject: "10.77.0.199",
 		make: func(t *testing.T, x *trial) {
