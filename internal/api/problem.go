@@ -98,13 +98,13 @@ func (h ProblemHandler) listProblems(ctx context.Context, r *Request, _ None) ([
 // withRights sets Allowed in the remedies of some problems, and returns the problems.
 func (r *Request) withRights(all []Problem) []Problem {
 	for i, p := range all {
-		all[i].Remedies = r.judge(r.State, p.Remedies)
+		all[i].Remedies = r.markAllowed(r.State, p.Remedies)
 	}
 	return all
 }
 
-// judge returns a copy of remedies that says which of them the caller may use.
-func (c caller) judge(state fleet.State, remedies []problem.Remedy) []problem.Remedy {
+// markAllowed returns a copy of remedies in which those that the caller may use are marked.
+func (c caller) markAllowed(state fleet.State, remedies []problem.Remedy) []problem.Remedy {
 	remedies = slices.Clone(remedies)
 	for i, r := range remedies {
 		a := access.Action{Role: r.Role, Scoped: !r.WholeCluster, Edits: r.Edits, Nodes: r.OtherNodes}

@@ -98,7 +98,7 @@ func TestWhoMayUseARemedy(t *testing.T) {
 		user := caller{grants: []fleet.Grant{c.grant}, session: new(session.Session)}
 		var got []string
 		for _, p := range all {
-			for _, r := range user.judge(c.state, p.Remedies) {
+			for _, r := range user.markAllowed(c.state, p.Remedies) {
 				if r.Allowed && slices.Contains([]problem.Code{"operation-paused", "node-stuck", "new-machine"}, p.Code) {
 					got = append(got, r.Label)
 				}

@@ -190,7 +190,7 @@ func (s snapshot) pictureFor(c caller, text string) picture {
 	}
 	p.Problems = slices.Clone(p.Problems)
 	for i, one := range p.Problems {
-		p.Problems[i].Remedies = c.judge(s.state, one.Remedies)
+		p.Problems[i].Remedies = c.markAllowed(s.state, one.Remedies)
 	}
 	if text == "" {
 		return p

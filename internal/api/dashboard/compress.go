@@ -22,7 +22,7 @@ func compressedRoutes() []string {
 	return []string{"GET /v1/overview", "GET /v1/table", "GET /v1/hardware", "GET /v1/hardware/outliers"}
 }
 
-// negotiateGzip reports whether the answer to r is to be compressed, and sets the headers that say so.
+// negotiateGzip reports whether the answer to r is to be compressed, and sets its headers accordingly.
 func negotiateGzip(h http.Header, r *http.Request) bool {
 	h.Set("Vary", "Accept-Encoding")
 	accepted := httpcoding.AcceptsGzip(r.Header.Get("Accept-Encoding"))
