@@ -177,8 +177,12 @@ func (w *world) checkRevert(state fleet.State, typo fleet.Record, tag string, ed
 
 // mistypeImage gives some nodes another image, and after a while reverts what was then the last change.
 func (w *world) mistypeImage(some []*machine) {
+	before := w.log.committed.State().LastEdit()
 	w.changeImage(some)
 	last := w.log.committed.State().LastEdit()
+	if last == before { // they had that image, or the change has failed
+		return
+	}
 	w.sleep(w.between(0, time.Minute))
 	w.undo(last-1, func(state fleet.State) (fleet.Edit, error) {
 		edit, _, err := revert.Plan(state, last)
