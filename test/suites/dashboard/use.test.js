@@ -167,7 +167,7 @@ test("a viewer can change nothing, and is logged out when the user is deleted", 
   for (const hash of Object.values(await views())) {
     await visit(page, hash);
     const buttons = await page.locator("button:visible:not(th *, nav *)").allTextContents();
-    const onlyReads = /^(Select|Filter|Export CSV|Check all [0-9]+)$/;
+    const onlyReads = /^(Select|Filter|Export CSV|Check|Check all [0-9]+)$/;
     assert.deepEqual(buttons.filter((name) => !onlyReads.test(name)), ["Log out"], hash);
     assert.equal(await page.locator(".menu:not(.chooser)").count(), 0, hash);
   }
@@ -207,10 +207,11 @@ test("a viewer finds the nodes that have an older package, now and after a reboo
   await page.getByRole("navigation", { name: "Views" }).getByRole("link", { name: "Packages" }).click();
   await page.getByRole("textbox", { name: "Packages" }).fill("opensl");
   await page.getByLabel("Lowest good version").fill("3.0.1");
+  await page.getByRole("textbox", { name: "Nodes" }).fill("c[0000-0019]"); // no rollout has had these
   await button(page, "Check").click();
   await page.getByRole("alert").getByText("did you mean openssl?").waitFor();
   await page.getByRole("textbox", { name: "Packages" }).fill("openssl");
   await button(page, "Check").click();
   await page.getByRole("row", { name: "c0005 older 1:3.0.0-1 in rocky:1 ok 1:3.0.1-1 in rocky:2" }).waitFor();
-  await card(page, "Result").getByRole("link", { name: "all 79" }).last().waitFor();
+  await card(page, "Result").getByRole("link", { name: "all 19" }).last().waitFor();
 });
