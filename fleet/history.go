@@ -185,9 +185,20 @@ func (h history) exceeds(times, format int) bool {
 	return count > times*MaxHistory || h.bytes > times*MaxHistoryBytes
 }
 
+// maxRoutine returns the bound of the routine records. The abort of a revision's rollout reads from them where its
+// nodes were held, so more are kept while it lasts.
+func (s State) maxRoutine() int {
+	for r := range s.Rollouts() {
+		if r.Config != 0 && !r.State.Ended() {
+			return heldHistory * MaxHistory
+		}
+	}
+	return MaxHistory
+}
+
 // trim returns h without its oldest records while it exceeds its bounds. It still goes back to the revision keep.
-func (h history) trim(keep Revision, format int) history {
-	if excess := h.routine - MaxHistory; excess > 0 && format >= routineFormat {
+func (h history) trim(keep Revision, maxRoutine, format int) history {
+	if excess := h.routine - maxRoutine; excess > 0 && format >= routineFormat {
 		rest := history{since: h.since}
 		for p := range h.records.all() {
 			if excess -= p.routine; excess >= 0 && p.routine > 0 {
@@ -272,7 +283,7 @@ func (s State) recordHistory(next State, e Entry) State {
 		return next
 	}
 	next.history = next.history.add(newHistoryRecord(Record{Revision: next.rev, At: e.At.UTC(), Author: e.Author, Message: e.Message, Kind: e.Command.Kind(), Changed: changed, Operation: operation}))
-	next.history = next.history.trim(next.oldestHold(), next.Format())
+	next.history = next.history.trim(next.oldestHold(), s.maxRoutine(), next.Format())
 	return next
 }
 

@@ -75,3 +75,23 @@ func TestRoutineRecordsDoNotFillTheHistoryOfAHold(t *testing.T) {
 		t.Errorf("n1 boots with %q beside %d routine records, want old and %d", bootArgs(t, s), s.history.routine, MaxHistory)
 	}
 }
+
+func TestTheAbortOfARevisionsRolloutStillFindsTheHoldsBeforeIt(t *testing.T) {
+	s := start4(t).inFormat(routineFormat)
+	s = mustApply(t, s, setArg(s, "old"), HoldNodes{[]string{"n1"}, true})
+	held := s.Revision()
+	s = mustApply(t, s, setArg(s, "new"))
+	s = mustApply(t, s, StartRollout{Rollout{
+		Name: "long", Target: Target{Config: s.LastEdit()}, Waves: [][]string{{"n1"}}, Timeout: time.Hour,
+	}})
+	for range MaxHistory/2 + 1 {
+		s = mustApply(t, s, routineWork(0)["silences"]...)
+	}
+	s = mustApply(t, s, SetRollout{Name: "long", State: RolloutAborted})
+	if !slices.ContainsFunc(slices.Collect(s.Records()), func(r Record) bool { return r.Revision == held }) {
+		t.Errorf("the history lacks the hold of revision %d", held)
+	}
+	if s = mustApply(t, s, routineWork(0)["silences"]...); s.history.routine != MaxHistory {
+		t.Errorf("got %d routine records after the rollout, want %d", s.history.routine, MaxHistory)
+	}
+}
