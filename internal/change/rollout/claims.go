@@ -30,6 +30,8 @@ func (c Cluster) takenFrom(one fleet.Rollout, n fleet.Node, wave int, later []fl
 		return ""
 	case n.BootsLocally() && kind.restarts(one.Program()):
 		return bootsOwnDisk
+	case kind.alwaysDrains && inMaintenance && onlyDrainsAtItsTime(c.State, m.Operation):
+		return "" // that outage is no order against it, and gets the node afterwards
 	case kind.ownsMaintenance && !stage.Stops() && m.Operation != one.Name && (inMaintenance || kind.alwaysDrains):
 		return "a later command has changed the maintenance"
 	case !boots(one):

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -14,12 +15,14 @@ import (
 // kills them after 30 s by default (KillWait), and then runs its epilog.
 const cancelTime = 2 * time.Minute
 
-// checkDeadline refuses to end jobs where nothing could.
+// checkDeadline refuses a deadline that would have no effect.
 func (c Cluster) checkDeadline(plan fleet.Rollout, nodes []string) error {
 	others := filter(nodes, func(node string) bool { return c.State.SchedulerOfName(node) != fleet.SchedulerSlurm })
 	switch {
 	case plan.Deadline != 0 && !slices.Contains(plan.Stages, fleet.StageDrain):
 		return fmt.Errorf("%w deadline: nothing waits for jobs; leave out --deadline or --no-drain", fleet.ErrInvalid)
+	case plan.Deadline != 0 && !plan.Until.IsZero() && !plan.Until.After(cmp.Or(plan.At, c.Now).Add(plan.Deadline)):
+		return fmt.Errorf("%w deadline: the maintenance would end before it; give --until a later time", fleet.ErrInvalid)
 	case plan.EndJobs && !stops(plan) && len(others) > 0:
 		return fmt.Errorf("%w deadline: only a shutdown can end the jobs of %s, which lack the setting scheduler=slurm; "+
 			"add --power off, or leave out --end-jobs", fleet.ErrInvalid, fleet.FoldNames(others))

@@ -305,6 +305,12 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	if kind.warn != nil && boots(plan) {
 		warnings = append(warnings, kind.warn(c, nodes)...)
 	}
+	if kind.ownsMaintenance && kind.alwaysDrains {
+		warnings = append(warnings, c.warnOfOtherMaintenances(nodes)...)
+	}
+	if plan.EndJobs {
+		warnings = append(warnings, "at the deadline, a job that has one of these nodes ends on all its nodes")
+	}
 	switch _, endsStop := c.EndOfStop(plan); {
 	case !plan.At.IsZero():
 		warnings = append(warnings, c.warnOfOutage(plan, nodes)...)

@@ -155,6 +155,25 @@ func (c Cluster) warnOfOutage(plan fleet.Rollout, nodes []string) []string {
 			"without the setting scheduler=slurm, jobs of any length can start there until that time"))
 }
 
+// warnOfOtherMaintenances returns a warning for each start of a maintenance that is not done with some of the nodes.
+func (c Cluster) warnOfOtherMaintenances(nodes []string) (warnings []string) {
+	for _, one := range All(c.State) {
+		if one.State.Ended() || one.Purpose != fleet.PurposeMaintenanceStart {
+			continue
+		}
+		own := setOf(c.outageNodes(one))
+		warnings = append(warnings, warnOf(nodes, func(node string) bool { return own[node] && one.Concerns(node) },
+			"also in operation "+one.Name+"; a node has one maintenance, and the operation that begins last takes it over")...)
+	}
+	return warnings
+}
+
+// onlyDrainsAtItsTime reports whether an operation is an outage that has no deadline and switches nothing off.
+func onlyDrainsAtItsTime(state fleet.State, name string) bool {
+	one, _ := state.Rollout(name)
+	return !one.At.IsZero() && one.Deadline == 0 && !stops(one)
+}
+
 // outageOf returns the name of an outage that is still to start the maintenance of a node, or "".
 func outageOf(state fleet.State, node string) string {
 	for one := range state.Outages() {

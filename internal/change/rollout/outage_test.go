@@ -154,3 +154,19 @@ func TestANodeKeepsItsNameForAnOutage(t *testing.T) {
 		plan-outage cluster-stop, skipped => node c1: in use by *
 	`)
 }
+
+func TestAnOutageThatOnlyDrainsLetsAnEarlierMaintenanceFinish(t *testing.T) {
+	for outage, want := range map[string]string{
+		"":                "",
+		" deadline_ns=5m": "a later command has changed the maintenance",
+	} {
+		s := newScenario(t)
+		s.do("slurm, maintenance-start name=first deadline_ns=2h end_jobs, in drain")
+		first := s.one()
+		s.do("plan-outage maintenance-start" + outage + ", comes")
+		n, _ := s.State.Resolve("c1")
+		if got := s.takenFrom(first, n, 0, nil); got != want {
+			t.Errorf("an outage with %q: got %q, want %q", outage, got, want)
+		}
+	}
+}
