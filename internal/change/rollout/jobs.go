@@ -72,6 +72,9 @@ func (c Cluster) addJobs(view *RolloutView) {
 	default:
 		view.Remaining = max(left+boot, view.Remaining)
 	}
+	if last := r.Begun.Add(r.Deadline).Sub(c.Now); r.EndJobs && (view.Unpredictable != "" || view.Remaining > last) {
+		view.Remaining, view.Unpredictable = max(last, 0), ""
+	}
 }
 
 // estimate returns the end of a summary, such as ", about 12 min left", or "".

@@ -35,6 +35,11 @@ func TestTheEstimateUsesTheEndsOfJobsOrSaysThatItCannotKnow(t *testing.T) {
 			job -5m => time left unknown: a job has passed its time limit
 			job pod => time left unknown: pods have no time limit
 			job 34m30s, c2 in waiting => about 35 min left, plus the time for jobs on nodes that are not draining yet
+		slurm, maintenance-start deadline_ns=9m30s end_jobs, in drain:
+			job 4m30s => about 5 min left
+			job 1h => about 10 min left
+			job running => about 10 min left
+			job running, +10m => -
 		set drain=wait:
 			reboot, in drain => time left unknown: a drain command *
 			reboot, in drain, health withdrawal=drained => -
