@@ -51,7 +51,7 @@ type NodeView struct {
 	Liveness
 	Maintenance *fleet.Maintenance `json:"maintenance,omitempty"`
 
-	scheduler.JobList // while it is draining
+	scheduler.JobList // while it is draining, or has missed the deadline of its maintenance
 
 	Running fleet.ImageRef `json:"running,omitzero"` // the image version that it runs or is booting; none if its agent does not report
 	Next    fleet.ImageRef `json:"next,omitzero"`    // the image version that it boots next; none if it cannot boot

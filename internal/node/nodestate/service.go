@@ -69,9 +69,9 @@ func (o Observations) service(node string) string {
 	return ServiceDraining
 }
 
-// jobsOf returns the jobs that keep a node draining.
+// jobsOf returns the jobs that keep a node draining, or for which its maintenance has paused at the deadline.
 func (o Observations) jobsOf(f nodeObservation) scheduler.JobList {
-	if f.service != ServiceDraining {
+	if f.service != ServiceDraining && f.service != ServiceWaiting {
 		return scheduler.JobList{}
 	}
 	return o.jobs[f.node.Name]
@@ -80,7 +80,7 @@ func (o Observations) jobsOf(f nodeObservation) scheduler.JobList {
 // serviceNote explains Liveness.Service, unless the node is in service or off.
 func (v NodeView) serviceNote() string {
 	if v.JobCount > 0 {
-		return "it is draining, and has " + v.DescribeJobs()
+		return "it is " + v.Service + ", and has " + v.DescribeJobs()
 	}
 	return map[string]string{
 		ServiceWaiting:  "it takes jobs until its maintenance drains it",

@@ -94,10 +94,12 @@ func (s slurmScene) deadlinesPauseOrEndJobs(t *testing.T, others string) {
 	s.awaitSlurm(t, reservations+" | grep c3", name+" c3")
 	s.awaitOperation(t, name, fleet.RolloutPaused)
 	for _, h := range s.running() {
-		eventually(t, h.Host.ID+" to name the job", func() (bool, string) {
-			got := h.run(t, "operation", "status", name)
-			return strings.Contains(got.out, "job "+job+" of root"), got.String()
-		})
+		for _, args := range [][]string{{"operation", "status", name}, {"maintenance", "list"}, {"node", "list", "w3"}} {
+			eventually(t, h.Host.ID+" to name the job", func() (bool, string) {
+				got := h.run(t, args...)
+				return strings.Contains(got.out, "job "+job+" of root"), got.String()
+			})
+		}
 	}
 	s.samara(t, "operation", "abort", name)
 	s.awaitSlurm(t, reservations, others)

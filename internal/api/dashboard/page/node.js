@@ -35,7 +35,7 @@ export function nodeView({ name, query }) {
   return [
     h("div.heading", {}, h("h1", {}, name), stateOf(cell), since && note(`for ${age(since, cluster.now)}`),
       h("div.buttons", {}, nodeMenus(name))),
-    cell.jobs && h("p.notice.warn", {}, `This node is draining, and has ${cell.jobs}.`),
+    cell.jobs && h("p.notice.warn", {}, `This node is ${cell.service}, and has ${cell.jobs}.`),
     h("nav.sections", { "aria-label": "Sections" },
       h("a", { href: href("nodes", name), "aria-current": !atConsole && "page" }, "Overview"),
       h("a", { href: href("nodes", name, { tab: "console" }), "aria-current": atConsole && "page" },
