@@ -86,3 +86,25 @@ func TestOnlyOverdueJobsOnDrainedNodesAreCanceled(t *testing.T) {
 		}
 	}
 }
+
+func TestAReservationIsRemovedWhenItsLastNodeLeavesSlurm(t *testing.T) {
+	state := statetest.Cluster(t, fleet.Put(
+		fleet.Node{Name: "n1", Settings: fleet.Settings{Scheduler: fleet.SchedulerSlurm}}))
+	own, now := ReservationName(state, "fan"), time.Unix(1000, 0)
+	commands := fakeSlurm(t, `*reservations) echo ReservationName=`+own+` Nodes=n1;; *"show nodes") cat idle;;`)
+	wanted := []Reservation{{own, []string{"n1"}, time.Unix(2000, 0), time.Unix(3000, 0)}}
+	r := Reconciler{
+		Schedulers: map[fleet.Scheduler]Scheduler{fleet.SchedulerSlurm: new(Slurm)},
+		State:      func() fleet.State { return state },
+		Orders:     func(fleet.State) Orders { return Orders{Reservations: wanted} },
+		Present:    func(string) fleet.Boot { return fleet.Boot{} },
+		Now:        func() time.Time { return now },
+	}
+	for _, isRemoved := range []bool{false, true} {
+		err := r.Step(t.Context())
+		if got := commands(); strings.Contains(got, "scontrol delete") != isRemoved || err != nil {
+			t.Errorf("got %q and the error %v, want a removal: %t", got, err, isRemoved)
+		}
+		state, _ = state.Apply(fleet.Entry{Command: fleet.Put(fleet.Node{Name: "n1"})}, state.Revision()+1)
+	}
+}

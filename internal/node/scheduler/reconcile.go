@@ -150,6 +150,11 @@ func (r *Reconciler) Step(ctx context.Context) error {
 			interval = min(interval, busyInterval) // to see whether it lasts
 		}
 	}
+	for name := range r.answers { // the last node may have left a scheduler while it had reservations
+		if s, reserves := r.Schedulers[name].(Reserver); reserves && len(nodes[name]) == 0 {
+			failed = errors.Join(failed, r.reserve(ctx, s, state, Orders{}, nil))
+		}
+	}
 	view.Statuses, r.asked = r.statuses(view, nodes), nodes
 	view.explainReturns(orders.Turns)
 	view.Report = view.jobReport(orders.Turns)
