@@ -118,7 +118,8 @@ func newMaintenanceList(a *app) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the nodes in maintenance",
 		Long: `List the nodes in maintenance. Jobs may still run on those whose state is waiting
-or draining. The others are drained, or off if they were switched off.`,
+or draining. The others are drained, or off if they were switched off. Planned
+outages follow the table.`,
 		Example: "  samara maintenance list",
 		Args:    cobra.NoArgs,
 	}
@@ -128,10 +129,25 @@ or draining. The others are drained, or off if they were switched off.`,
 		if err == nil && len(all) > 0 {
 			views, err = c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})
 		}
+		var operations []api.RolloutView
+		if err == nil {
+			operations, err = c.Operations(ctx, "")
+		}
 		names := mapSlice(all, func(m fleet.Maintenance) string { return m.Node })
 		t := maintenanceTable(all, views)
-		return result{data: all, table: t, text: t.String() + formatRequests(all), names: names}, err
+		text := t.String() + formatRequests(all) + formatOutages(operations)
+		return result{data: all, table: t, text: text, names: names}, err
 	})
+}
+
+// formatOutages returns a line for each outage that is still to begin.
+func formatOutages(operations []api.RolloutView) (text string) {
+	for _, v := range operations {
+		if !v.State.Ended() && v.At.After(v.Started) {
+			text += fmt.Sprintf("planned for %s: %s of %s\n", minuteOrDash(v.At), v.Name, fleet.FoldNames(v.Nodes()))
+		}
+	}
+	return text
 }
 
 // maintenanceTable has one row for the nodes that have the same maintenance and the same state.

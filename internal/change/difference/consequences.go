@@ -45,7 +45,7 @@ func (c *Comparer) operationWarnings(record fleet.Record) (warnings []string) {
 	for _, n := range record.Changed {
 		isGone[n.Name] = n.After.Node == nil
 	}
-	for one := range c.Before.Operations() {
+	for _, one := range slices.AppendSeq(slices.Collect(c.Before.Operations()), c.Before.Outages()) {
 		if one.State.Ended() {
 			continue
 		}
