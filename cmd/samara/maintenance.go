@@ -76,9 +76,16 @@ func parseFuture(flag, text string, now time.Time) (time.Time, error) {
 	if d, err := parseSpan(text); err == nil {
 		return now.Add(d).Truncate(time.Second), nil
 	}
-	t, err := parseMoment(flag, text, now)
-	if err != nil {
+	moment, isUTC := strings.CutSuffix(text, " UTC") // as plans print it
+	if isUTC {
+		now = now.UTC()
+	}
+	t, err := parseMoment(flag, moment, now)
+	switch {
+	case err != nil:
 		return t, usagef("%s %q: want a duration such as 4h or 2d, or a time such as '2026-01-31 14:30'", flag, text)
+	case strings.Contains(text, ":") && !strings.Contains(text, fmt.Sprintf("%d:%02d", t.Hour(), t.Minute())):
+		return t, usagef("%s %q: your clocks skip that time when summer time begins; give another one", flag, text)
 	}
 	return t, nil
 }
