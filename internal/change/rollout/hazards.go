@@ -6,6 +6,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -109,4 +110,23 @@ func warnOfWritten(r fleet.Rollout, skipped []string) []string {
 	isWritten := func(node string) bool { return r.Progress[node].Boot != "" }
 	return warnOf(skipped, isWritten,
 		"the change may have been written, and was not read back; the inventory shows what the machines have")
+}
+
+// UndoneTarget returns a warning if a revert or a rollback has undone a change that is in the revision which an
+// unfinished rollout gives its nodes, and otherwise "".
+func UndoneTarget(state fleet.State, r fleet.Rollout) string {
+	if r.Config == 0 || r.State.Ended() {
+		return ""
+	}
+	for record := range state.Records() {
+		if record.Revision <= max(r.Config, r.StartRevision) {
+			break
+		}
+		undo, _ := difference.UndoOf(record)
+		if undo.Reverts != 0 && undo.Reverts <= r.Config || undo.RollsBackTo != 0 && undo.RollsBackTo < r.Config {
+			return fmt.Sprintf("its nodes get revision %d, with a change that revision %d has undone", r.Config,
+				record.Revision)
+		}
+	}
+	return ""
 }

@@ -97,6 +97,9 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 	}
 	view.Omitted = byReason(omitted)
 	view.Warnings = slices.Concat(view.Warnings, leftUnfinished(r), warnOfWritten(r, view.Skipped))
+	if undone := UndoneTarget(c.State, r); undone != "" {
+		view.Warnings = append(view.Warnings, undone)
+	}
 	return view
 }
 

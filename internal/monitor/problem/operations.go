@@ -23,6 +23,9 @@ func paused(noun string) func(Facts) []finding {
 			}
 			what := fmt.Sprintf("%s %s is paused: %s", noun, one.Name, one.Reason)
 			found := report(one.Name, what, "{command}, or {command}", resume(one), abort(one), statusOf(one))
+			if undone := rollout.UndoneTarget(f.State, one); undone != "" {
+				found = report(one.Name, what+"; "+undone, "{command}", abort(one), statusOf(one))
+			}
 			if len(one.Flashing()) > 0 { // a plain abort is refused, and a forced one may ruin a machine
 				fix := fmt.Sprintf("{command}; if a machine does not come back from its firmware update: "+
 					"samara %s abort %s --force", noun, one.Name)
