@@ -30,7 +30,7 @@ func (c *Comparer) RunningWarnings(refs []fleet.Ref, runs func(node string) bool
 	}
 	if len(from) > 0 {
 		warnings = append(warnings, fmt.Sprintf("%s: running, and renamed; the host name and the SSH host keys change "+
-			"at the next boot; reboot required: samara reboot %s", fleet.FoldNames(from), selection(to)))
+			"at the next boot; reboot required: samara reboot %s --drain", fleet.FoldNames(from), selection(to)))
 	}
 	if len(deleted) > 0 {
 		warnings = append(warnings, fleet.FoldNames(deleted)+": running; a deleted node keeps running with its jobs, "+

@@ -137,7 +137,7 @@ func FamilyWarnings(c Change, runs func(node string) bool) (warnings []string) {
 	for _, family := range slices.Sorted(maps.Keys(moved)) {
 		warning := fmt.Sprintf("%s will boot over %s from now on", fleet.NodeRange(moved[family]), family)
 		if running := slices.DeleteFunc(moved[family], func(node string) bool { return !runs(node) }); len(running) > 0 {
-			warning += "; reboot required: samara reboot " + NodesArgument(running)
+			warning += "; reboot required: samara reboot " + NodesArgument(running) + " --drain"
 		}
 		warnings = append(warnings, warning)
 	}

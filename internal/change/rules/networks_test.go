@@ -32,7 +32,7 @@ func TestRunningNodesThatChangeTheirFamilyNeedAReboot(t *testing.T) {
 	s := stateWith(t, fleet.OverlayVersion, fleet.SetFormat{Format: fleet.Format},
 		fleet.Put(networkOf("four", "10.6.0.0/24", fleet.DHCPOff)), fleet.Put(node("n1", 1), node("n2", 2)))
 	for mode, want := range map[fleet.DHCPMode][]string{
-		fleet.DHCPFull: {"nodes n[1-2] will boot over IPv6 from now on; reboot required: samara reboot n2"},
+		fleet.DHCPFull: {"nodes n[1-2] will boot over IPv6 from now on; reboot required: samara reboot n2 --drain"},
 		fleet.DHCPOff:  nil,
 	} {
 		c := changeOf(t, s, fleet.Put(networkOf("six", "fd77::/64", mode)))
