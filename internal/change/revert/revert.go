@@ -88,7 +88,9 @@ func checkRevertible(state fleet.State, r fleet.Record) error {
 	case promotes:
 		why = fmt.Sprintf("it made another image version current; to go back: samara image promote %s", was)
 	case subject == "rollout" && len(r.Changed) > 0:
-		why = "it is a step of a rollout; abort that rollout, or start one that takes the nodes back"
+		why = "it is a step of a rollout; abort that if it is unfinished, or start one that takes the nodes back"
+	case strings.HasPrefix(o.Name, string(fleet.PurposeMaintenanceStart)):
+		why = "it belongs to a maintenance; find the command that ends it with samara maintenance --help"
 	case len(r.Changed) > 0:
 		why = "Samara made it; change " + r.Changed[0].Ref().String() + " yourself"
 	case len(o.Secrets) == 1 && isKept(state, o.Secrets[0]):
