@@ -61,8 +61,8 @@ power-off         drain     ....... xxx..R..P .......RPR. .. ..P
 power-off         shutdown  ....... xxx..R..P .......RPR. .. ..P
 power-off         off       ....... xxx..R..P .......RPR. .. ..P
 maintenance-start scheduled ....... xxR..R..P .......R.R. .. ...
-maintenance-start waiting   ....... xxx..R..P ......xxPRR .. .xP
-maintenance-start drain     ....... xxx..R..P ......xxPRR .. .xP
+maintenance-start waiting   ....... xxx..R..P ......xxPRR .. ..P
+maintenance-start drain     ....... xxx..R..P ......xxPRR .. ..P
 maintenance-start shutdown  ....... xxx..R..P ........PRR .. ..P
 maintenance-end   waiting   .xxx... xxx..R..P .....xxxPRR .. .xP
 maintenance-end   drain     .xxx... xxx..R..P .....xxxPRR .. .xP
