@@ -16,13 +16,13 @@ import (
 )
 
 // The bounds of one survey: its packages, and the bytes of a name.
-const maxQuestions, maxName = 100, 255
+const maxQuestions, maxName, maxVersion = 100, 255, 128
 
 var (
 	// archSuffix is what follows a name or a version in the output of rpm and dpkg, and in the names of their files.
 	archSuffix = regexp.MustCompile(`(\.(x86_64|aarch64|i686|noarch|src)|[_:](amd64|arm64|i386|all))?(\.rpm|\.deb)?$`)
 	// version must begin with a digit, since rpm takes a letter for older than any number.
-	version = regexp.MustCompile(`^[0-9][0-9A-Za-z.:+~^_-]{0,127}$`)
+	version = regexp.MustCompile(`^[0-9][0-9A-Za-z.:+~^_-]*$`)
 	// versionSuffix is the version in a full name. Without a dot it is a part of the name, as in gcc-13.
 	versionSuffix = regexp.MustCompile(`^(=|[_-][0-9].*\.)`)
 	// kernelName matches the packages that hold a kernel or its modules, and the metapackages that install them.
@@ -66,7 +66,8 @@ func parseQuestions(
 		if q.minimum != "" && minimum != "" {
 			return nil, nil, fmt.Errorf("%w package %.80q: it has a version, so give no other minimum", fleet.ErrInvalid, word)
 		}
-		if q.minimum = cmp.Or(q.minimum, minimum); q.minimum != "" && !version.MatchString(q.minimum) {
+		q.minimum = cmp.Or(q.minimum, minimum)
+		if q.minimum != "" && (len(q.minimum) > maxVersion || !version.MatchString(q.minimum)) {
 			return nil, nil, fmt.Errorf("%w minimum %.80q: want a version such as 3.0.7-27.el9", fleet.ErrInvalid, q.minimum)
 		}
 		all = append(all, question{q.name, archSuffix.ReplaceAllString(q.minimum, "")})
