@@ -246,6 +246,8 @@ func TestNoAnswerHoldsASecret(t *testing.T) {
 			continue // only for a bearer token
 		case pathOf(compareRevisions):
 			path += "?from=1"
+		case pathOf(surveyPackages):
+			path += "?package=openssl"
 		case pathOf(peerMap):
 			path += "?from=" + fleet.Digest{2}.String()
 		}

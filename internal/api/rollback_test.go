@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 func TestARollbackNamesAndPausesTheRolloutsThatItUndoes(t *testing.T) {
@@ -85,6 +86,7 @@ func TestARollbackNamesAndPausesTheRolloutsThatItUndoes(t *testing.T) {
 			if one, _ := r.State().Rollout("a"); one.State != c.state || one.Revision >= r.State().LastEdit() {
 				t.Errorf("it is %s since revision %d, want it %s before the edit", one.State, one.Revision, c.state)
 			}
+			checkUndoneTarget(t, r, "a")
 		})
 	}
 }
@@ -144,6 +146,21 @@ func TestARevertKeepsTheWavesOfAnImageAndPausesTheRolloutOfItsRevision(t *testin
 			t.Errorf("%s: got %v, %q, n1 with %s and %q, and a rollout that is %s",
 				name, err, got.Warnings, n.Image, n.KernelArgs, one.State)
 		}
+		checkUndoneTarget(t, r, "a")
+	}
+}
+
+// checkUndoneTarget checks the warning of a rollout that an undo has paused.
+func checkUndoneTarget(t *testing.T, r *rig, name string) {
+	t.Helper()
+	one, _ := r.State().Rollout(name)
+	if one.State != fleet.RolloutPaused {
+		return
+	}
+	warns := func(text string) bool { return strings.Contains(text, "with a change that revision") }
+	view := rollout.Cluster{State: r.State(), Now: time.Now()}.View(one)
+	if got := slices.ContainsFunc(view.WarningLines(), warns); got != (one.Config != 0) {
+		t.Errorf("the rollout of %s has the warnings %q", one.Describe(), view.Warnings)
 	}
 }
 
