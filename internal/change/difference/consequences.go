@@ -46,7 +46,7 @@ func (c *Comparer) operationWarnings(record fleet.Record) (warnings []string) {
 		isGone[n.Name] = n.After.Node == nil
 	}
 	for _, one := range slices.AppendSeq(slices.Collect(c.Before.Operations()), c.Before.Outages()) {
-		if one.State.Ended() {
+		if one.State.Ended() || one.Purpose == fleet.PurposeClusterStop && one.At.After(one.Started) { // it plans again
 			continue
 		}
 		lost := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {

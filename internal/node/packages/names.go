@@ -15,7 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// The bounds of one survey: its packages, and the bytes of a name.
+// The bounds of one survey: its packages, and the bytes of a name and of a version.
 const maxQuestions, maxName, maxVersion = 100, 255, 128
 
 var (

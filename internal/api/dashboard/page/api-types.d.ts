@@ -244,6 +244,7 @@ declare namespace Api {
   }
   interface Description {
     actions: RolloutAction[] | null;
+    at?: string;
     author: string;
     command?: string;
     facts: RolloutFact[] | null;
