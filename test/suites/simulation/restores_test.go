@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -47,6 +48,11 @@ func (w *world) restore(backup fleet.State) {
 	w.log.tail, w.restored, w.lastStep, w.datesDiffered = nil, state.Revision(), w.now, true // repairs are forgotten
 	for _, c := range w.controllers {
 		c.savedState, c.savedJournal = state, nil
+	}
+	for r := range backup.Operations() {
+		if rollout.AwaitsResult(backup, r) { // its result is lost, like every commit after the backup
+			delete(w.reports, fmt.Sprint(r.Name, r.Revision))
+		}
 	}
 	for name, waves := range w.waves {
 		r, _ := state.Rollout(name)
