@@ -116,11 +116,22 @@ func (s State) endMaintenance(r Rollout, nodes []string) (State, error) {
 	return s, nil
 }
 
-// cancelMaintenance ends the maintenance of the nodes that an aborted operation has not drained.
+// cancelMaintenance ends the maintenance of the nodes that an aborted operation has not drained. An outage gives it
+// back to an earlier operation that is still draining the node, or is to drain it.
 func (s State) cancelMaintenance(r Rollout) State {
+	earlier := slices.DeleteFunc(slices.Collect(s.Operations()), func(other Rollout) bool {
+		return r.At.IsZero() || other.Name == r.Name || other.Purpose != PurposeMaintenanceStart || other.State.Ended()
+	})
 	for m := range s.Maintenances() {
-		if m.Operation == r.Name && m.Stage != "" {
-			s = s.dropMaintenance(m.Node)
+		if m.Operation != r.Name || m.Stage == "" {
+			continue
+		}
+		s = s.dropMaintenance(m.Node)
+		for _, other := range earlier {
+			if m.Stage = other.Progress[m.Node].Stage; m.Stage == StageWaiting || m.Stage == StageDrain {
+				m.Operation, m.Reason, m.Author, m.Until = other.Name, other.Why, other.Author, other.Until.UTC()
+				s = s.putMaintenance(m)
+			}
 		}
 	}
 	return s

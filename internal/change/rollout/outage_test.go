@@ -168,5 +168,9 @@ func TestAnOutageThatOnlyDrainsLetsAnEarlierMaintenanceFinish(t *testing.T) {
 		if got := s.takenFrom(first, n, 0, nil); got != want {
 			t.Errorf("an outage with %q: got %q, want %q", outage, got, want)
 		}
+		s.do("aborted")
+		if m, _ := s.State.Maintenance("c1"); m.Operation != "first" || m.Stage != fleet.StageDrain {
+			t.Errorf("after the abort of an outage with %q: got %+v, want the first maintenance", outage, m)
+		}
 	}
 }
