@@ -63,8 +63,8 @@ func (t *turn) deadlineStep() *fleet.StepRollout {
 	return &fleet.StepRollout{Name: t.one.Name, State: fleet.RolloutPaused, Reason: reason}
 }
 
-// isWatched reports whether the jobs of a node are shown although it is not drained, since its operation may have paused
-// at its deadline.
+// isWatched reports whether the jobs of a node are shown although it is not drained, since its operation may have
+// paused at its deadline.
 func isWatched(one fleet.Rollout, node string) bool {
 	return one.Deadline > 0 && one.State == fleet.RolloutPaused && one.Progress[node].Stage == fleet.StageWaiting
 }
