@@ -26,7 +26,7 @@ if (!hangs) {
   });
 
   test("a limited technician's button covers only their nodes", async (t) => {
-    const page = await logInAs(t, "tom", "--role", "technician", "--nodes", "c[0003-0004]");
+    const page = await logInAs(t, "theo", "--role", "technician", "--nodes", "c[0003-0004]");
     await button(problem(page, "nodes-down"), "Power on").click();
     await page.getByRole("dialog").getByText("samara power on 'c[0003-0004]' --wait").waitFor();
   });
