@@ -179,6 +179,7 @@ test("a node without a BMC says what to do, and a long setting stays in its card
   await rows(page, /^\[samara head\d\] console connected$/).waitFor();
 
   await visit(page, "#/nodes/n2");
+  await card(page, "Console").getByText("Read the last lines of n2").click();
   await card(page, "Console").getByText("console closed").waitFor(); // the BMC is free for other programs
   const settings = page.getByRole("group", { name: "Settings" });
   await settings.getByText("5a5a5a").waitFor();

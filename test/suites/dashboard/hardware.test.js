@@ -50,7 +50,7 @@ test("the page of a node has its machine, and loads the details when they are op
   for (const name of ["firmware.bios 2.3.5 2.1.7", "bios.LogicalProc Enabled Disabled", "SysProfile PowerSaving"]) {
     await row(hardware, name).waitFor();
   }
-  for (const text of ["firmware bios is 2.1.7", "BIOS setting LogicalProc is Enabled", "bios-pending"]) {
+  for (const text of ["firmware bios is 2.1.7", "BIOS setting LogicalProc is Disabled", "bios-pending"]) {
     await page.locator(".problem summary").getByText(text).waitFor();
   }
   assert.deepEqual(requests.filter((url) => !url.includes("select=c0004&detail=differences")), []);
