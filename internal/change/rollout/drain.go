@@ -54,7 +54,7 @@ func (t *turn) drained(n subject) outcome {
 		return outcome{verdict: complete}
 	case !nodestate.IsAlive(b, t.Now):
 		return t.silentDrained(n)
-	case isBetweenBoots(b):
+	case isBetweenBoots(b) && (!t.isNew(t.Now) || !b.LastSeen.Before(t.elected)): // a new leader may have been cut off
 		return outcome{verdict: complete}
 	case !nodestate.MayHaveJobs(b): // the answer to a later report keeps them away
 		return t.confirm(n, complete)

@@ -134,6 +134,9 @@ func TestADrainCommandCountsOnlyWithEvidence(t *testing.T) {
 			health withdrawal=draining, reports failure=exit, after 11m => c1 fails: exit | done
 			reports rebooting => c1 to shutdown
 			at kernel => c1 to shutdown
+			at kernel, mute, +1s, elect => wake c1
+			reports rebooting, mute, +1s, elect => wake c1
+			at kernel, +1s, elect => c1 to shutdown
 			at booted => wake c1
 			at booted, after 5s => c1 to shutdown
 			off => status c1
