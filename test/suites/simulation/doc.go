@@ -66,6 +66,7 @@
 //   - Order: a compute node starts only if some storage is ready, storage lacks no more nodes than its budget apart
 //     from those in maintenance, and the same operation has no storage left to start. Storage stops only when the
 //     compute nodes of its operation are off, unless one has failed and looks down, or somebody has started it again.
+//     One whose shutdown hangs while its BMC fails counts as off.
 //     A start does not answer for storage that a later step has restarted while it looked down.
 //   - Pace: no operation starts a machine while as many as may are between power-on and the end of their init. A boot
 //     stops counting after 15 minutes, once it is out of touch, or if its firmware has ignored a request to shut down.

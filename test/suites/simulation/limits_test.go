@@ -168,7 +168,10 @@ func (w *world) checkStop(m *machine, o *order) {
 		stage := now.Progress[other.name].Stage
 		gaveUp := stage == fleet.StageSkipped || stage == fleet.StageFailed && (!other.runs() || o.looksDown(other))
 		restarted := stage == fleet.StageDone && other.switchedOff > w.waves[o.Name][0]
-		return other.profile == compute && other.powered && stage != "" && !gaveUp && !restarted
+		// As in checkDone. It has left its file servers, and no BMC can tell that its shutdown hangs.
+		hangs := stage == fleet.StageDone && other.powered && !other.runs() && other.present().powersOff &&
+			other.wasTroubled(w.waves[o.Name][0])
+		return other.profile == compute && other.powered && stage != "" && !gaveUp && !restarted && !hangs
 	})
 	if len(running) > 0 {
 		w.fail(orderBroken, "%s stops %s before %s", o, m.name, running)
