@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/netip"
 	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -32,10 +33,10 @@ var (
 		limit: fleet.MaxAgentRequest,
 		doc:   "Transfer the leadership from this controller to another."}
 	PeerObserved = Endpoint[None, Observations]{route: "GET /v1/peer/observed", allow: controllers,
-		query: []Parameter{AfterParam, HearsParam},
+		query: []Parameter{AfterParam, HearsParam, ClockParam},
 		doc:   "Observations of machines that boot; waits for new ones."}
 	PeerRemembered = Endpoint[None, Remembered]{route: "GET /v1/peer/remembered", allow: controllers,
-		query: []Parameter{AfterParam, HearsParam},
+		query: []Parameter{AfterParam, HearsParam, ClockParam},
 		doc:   "All that a controller knows of boots; one page."}
 	PeerPull = ProgressEndpoint[replication.PullRequest, None]{route: "POST /v1/peer/pull", allow: controllers,
 		limit: fleet.MaxAgentRequest,
@@ -81,6 +82,25 @@ type Heartbeat struct {
 // HearsParam has the ids of the asking controller and of those whose observations it receives. Controllers up to format
 // 9 do not send it, and get Observations.Boots in place of Observations.Facts.
 var HearsParam = textParameter("hears", "a controller whose observations the asking one receives; may be repeated")
+
+// ClockParam has the observe.Stamp that the asking controller is at. Controllers up to format 17 do not send it.
+var ClockParam = numberParameter("clock", "the reading of the asking controller's logical clock")
+
+// An Observer is a controller that asks for observations.
+type Observer struct {
+	Hears []string      // see HearsParam
+	Clock observe.Stamp // see ClockParam
+}
+
+// ObserverOf returns the controller that has sent a request.
+func ObserverOf(r *Request) Observer {
+	clock, _ := strconv.ParseInt(r.Param(ClockParam), 10, 64) // 0 if it is missing
+	return Observer{Hears: r.URL.Query()[HearsParam.Name], Clock: observe.Stamp(clock)}
+}
+
+func (o Observer) query(after string) url.Values {
+	return url.Values{AfterParam.Name: {after}, HearsParam.Name: o.Hears, ClockParam.Name: {fmt.Sprint(o.Clock)}}
+}
 
 // Observations are what one controller saw of machines that boot.
 type Observations struct {
@@ -183,18 +203,18 @@ func (c *PeerClient) Transfer(ctx context.Context, address, to string) error {
 }
 
 // Observed returns what another controller observed after the mark of an earlier answer. It waits for something new.
-func (c *PeerClient) Observed(ctx context.Context, address, after string, hears []string) (Observations, error) {
+func (c *PeerClient) Observed(ctx context.Context, address, after string, self Observer) (Observations, error) {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	request := newRequest(PeerObserved, None{}, url.Values{AfterParam.Name: {after}, HearsParam.Name: hears})
+	request := newRequest(PeerObserved, None{}, self.query(after))
 	return callPeer[Observations](ctx, c.streams, address, request)
 }
 
 // Remembered returns a page of what another controller remembers. after is "" or the Next of the page before.
-func (c *PeerClient) Remembered(ctx context.Context, address, after, self string) (Remembered, error) {
+func (c *PeerClient) Remembered(ctx context.Context, address, after string, self Observer) (Remembered, error) {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	request := newRequest(PeerRemembered, None{}, url.Values{AfterParam.Name: {after}, HearsParam.Name: {self}})
+	request := newRequest(PeerRemembered, None{}, self.query(after))
 	return callPeer[Remembered](ctx, c.streams, address, request)
 }
 

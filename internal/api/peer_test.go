@@ -41,7 +41,7 @@ func TestPeers(t *testing.T) {
 	if err := c.Transfer(ctx, rig.address, "nobody"); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("Transfer to nobody: %v, want ErrNotFound", err)
 	}
-	seen, err := c.Observed(ctx, rig.address, "mark&1", nil)
+	seen, err := c.Observed(ctx, rig.address, "mark&1", Observer{})
 	if err != nil || seen.Next != "mark&1+" || len(seen.Boots) != 1 {
 		t.Errorf("Observed: %+v, %v", seen, err)
 	}
@@ -208,11 +208,11 @@ func TestObservationsEndWithTheServer(t *testing.T) {
 	ended, asked := make(chan error, 1), make(chan error, 1)
 	go func() { ended <- rig.server.Serve(ctx, rig.tls(l)) }()
 	c := rig.peer(t)
-	if _, err := c.Observed(t.Context(), l.Addr().String(), "", nil); err != nil {
+	if _, err := c.Observed(t.Context(), l.Addr().String(), "", Observer{}); err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		_, err := c.Observed(t.Context(), l.Addr().String(), "end", nil)
+		_, err := c.Observed(t.Context(), l.Addr().String(), "end", Observer{})
 		asked <- err
 	}()
 	cancel()

@@ -18,7 +18,7 @@ import (
 // fetchObservations fetches what a peer observes of nodes until ctx ends.
 func (p *peers) fetchObservations(ctx context.Context, c *peer) {
 	for cursor, losses := "", 0; ; {
-		o, err := p.client.Observed(ctx, c.address(), cursor, p.heard())
+		o, err := p.client.Observed(ctx, c.address(), cursor, api.Observer{Hears: p.heard(), Clock: p.clock()})
 		pause := tracker.MaxExchangePause
 		// This peer has left out what it had from another one, which this controller may then have lost touch with.
 		if n := p.setHeard(c, err == nil); n != losses || err != nil {
@@ -117,7 +117,7 @@ func (p *peers) fetchPage(
 		return page, 0, false
 	}
 	asked := time.Now()
-	page, err := p.client.Remembered(ctx, c.address(), after, p.self.ID)
+	page, err := p.client.Remembered(ctx, c.address(), after, api.Observer{Hears: []string{p.self.ID}, Clock: p.clock()})
 	return page, time.Since(asked), err == nil
 }
 
@@ -128,13 +128,14 @@ const (
 
 // observed returns what this controller observed after a cursor, and waits for something new.
 func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (api.Observations, error) {
-	from := s.parseCursor(r.Param(api.AfterParam))
+	from, reader := s.parseCursor(r.Param(api.AfterParam)), api.ObserverOf(r)
+	s.journal.ReceiveClock(reader.Clock)
 	ctx, cancel := context.WithTimeout(ctx, observedTimeout)
 	defer cancel()
 	for {
 		enrolled, last := s.enrolled.Since(from.enrolled)
 		poll, done := context.WithTimeout(ctx, enrollPollInterval)
-		news := s.journal.Since(poll, from.journal, r.URL.Query()[api.HearsParam.Name])
+		news := s.journal.Since(poll, from.journal, reader.Hears)
 		done()
 		if len(enrolled) > 0 || news.Next != from.journal || ctx.Err() != nil {
 			next := fmt.Sprintf("%s.%d.%d", s.epoch, news.Next, last)
@@ -147,7 +148,9 @@ func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (
 
 // remembered returns a page of all that this controller knows of nodes.
 func (s *peerServer) remembered(_ context.Context, r *api.Request, _ api.None) (api.Remembered, error) {
-	p := s.journal.Page(r.Param(api.AfterParam), r.Has(api.HearsParam))
+	reader := api.ObserverOf(r)
+	s.journal.ReceiveClock(reader.Clock)
+	p := s.journal.Page(r.Param(api.AfterParam), reader.Hears != nil)
 	return api.Remembered{Observations: observationsOf(p.Updates, p.Last), Watched: p.Watched}, nil
 }
 

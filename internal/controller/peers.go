@@ -55,6 +55,7 @@ type peers struct {
 	state  func() fleet.State
 	client *api.PeerClient
 	merge  func(o api.Observations, from string) (pause time.Duration) // see observationMerger
+	clock  func() observe.Stamp                                        // of the journal
 	gossip func() []mesh.Member
 	epoch  *machines.Epoch
 	logger *slog.Logger

@@ -126,7 +126,7 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 
 	// head2 watches.
 	told := make(chan api.Observations, 16)
-	show := certificate("head2")
+	show, reading := certificate("head2"), journal.Clock().Add(time.Hour)
 	n := &peers{
 		self:   self{ID: "head2", Address: two[1].Address, Ports: two[1].Ports},
 		state:  func() fleet.State { return state },
@@ -135,6 +135,7 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 			told <- o
 			return 20 * time.Millisecond
 		},
+		clock:  func() observe.Stamp { return reading },
 		gossip: func() []mesh.Member { return []mesh.Member{{ID: "head1", Alive: true, Leads: true}} },
 		logger: slog.New(slog.DiscardHandler),
 		byID:   map[string]*peer{},
@@ -155,6 +156,9 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 	case o := <-told:
 		if len(o.Unknown) != 1 || len(o.Warnings) != 1 || len(o.Enrolled) != 1 || o.Enrolled[0].BootID != "b1" {
 			t.Errorf("head1 told %+v", o)
+		}
+		if o.Facts.Clock < reading {
+			t.Errorf("head1 answers at %d, before the reading %d of the request", o.Facts.Clock, reading)
 		}
 	case <-time.After(time.Minute):
 		t.Error("head1 told nothing")

@@ -215,7 +215,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
 	s.peers = &peers{
 		self: s.self, state: s.state, client: s.peer.PeerClient, gossip: s.gossip.Members, logger: s.Logger,
-		merge: merger.merge, mergePage: merger.mergePage, byID: map[string]*peer{},
+		merge: merger.merge, mergePage: merger.mergePage, clock: s.journal.Clock, byID: map[string]*peer{},
 		epoch: machines.NewEpoch(identity.NewID(), time.Now),
 	}
 	s.blobs = replication.New(replication.Config{

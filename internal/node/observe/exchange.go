@@ -247,7 +247,9 @@ func (j *Journal) Merge(n Updates) {
 
 // merge is Merge for a caller that holds j.mu.
 func (j *Journal) merge(n Updates) {
-	j.clock.receive(n.Facts.Clock, j.now())
+	if n.Facts.Clock != 0 {
+		j.receiveClock(n.Facts.Clock)
+	}
 	for _, run := range n.Facts.Runs {
 		if node, ok := j.nodeOf(run.Boot.MAC); ok {
 			run.Boot.Node = node

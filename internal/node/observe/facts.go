@@ -161,11 +161,15 @@ func (f *facts) addRun(r heldRun) bool {
 		}
 	}
 	f.runs = append(slices.DeleteFunc(f.runs, isSameBoot), r)
+	f.sortRuns()
+	f.runs = slices.Delete(f.runs, 0, max(len(f.runs)-maxBootsPerNode, 0))
+	return slices.ContainsFunc(f.runs, isSameBoot)
+}
+
+func (f *facts) sortRuns() {
 	slices.SortFunc(f.runs, func(a, b heldRun) int {
 		return cmp.Or(cmp.Compare(a.position(), b.position()), cmp.Compare(a.Boot.ID, b.Boot.ID))
 	})
-	f.runs = slices.Delete(f.runs, 0, max(len(f.runs)-maxBootsPerNode, 0))
-	return slices.ContainsFunc(f.runs, isSameBoot)
 }
 
 // addSighting adds a sighting, and reports whether that changed the facts.
@@ -188,6 +192,17 @@ func (f *facts) addSighting(s heldSighting) bool {
 		return oldest != at
 	}
 	return true
+}
+
+// stamps returns the places of all stamps in f.
+func (f *facts) stamps() (all []*Stamp) {
+	for i := range f.runs {
+		all = append(all, &f.runs[i].Start, &f.runs[i].Stamp, &f.runs[i].Heard)
+	}
+	for i := range f.sightings {
+		all = append(all, &f.sightings[i].Stamp)
+	}
+	return all
 }
 
 // oldest returns the index of the oldest sighting of a kind, and how many of that kind there are.

@@ -240,7 +240,7 @@ func (j *Journal) Load(r io.Reader, cluster string) (fleet.Revision, error) {
 	j.grace = grace{started: now, watched: all.Watched, used: all.GraceUsed}
 	j.unsaved.news = true // this start
 	if all.Clock != 0 {
-		j.clock = logicalClock{reading: all.Clock, at: all.Saved}
+		j.clock = resumeClock(all.Clock, all.Saved)
 	}
 	for _, n := range all.Nodes {
 		j.loadFacts(n.Name, n.Facts)

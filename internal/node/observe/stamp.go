@@ -16,15 +16,21 @@ type logicalClock struct {
 	reading Stamp
 	at      time.Time // of the reading
 
-	// synced is whether it has received a reading. Until then it may lag: if the wall clock was set back while the
-	// controller was down, nothing shows for how long that was.
+	// synced is whether it has received a reading. Until then it may lag: the wall clock may be wrong, or may have been
+	// set back while the controller was down.
 	synced bool
+
+	// first is the reading at the start of this process. It is 0 once other controllers may know a later stamp.
+	first Stamp
 }
 
 // newLogicalClock starts at the wall clock. Any value would do, but with this one controllers whose clocks are right
 // agree before they have exchanged a message.
-func newLogicalClock(now time.Time) logicalClock {
-	return logicalClock{reading: Stamp(now.UnixNano()), at: now}
+func newLogicalClock(now time.Time) logicalClock { return resumeClock(Stamp(now.UnixNano()), now) }
+
+// resumeClock returns a clock that had a reading at a time.
+func resumeClock(reading Stamp, at time.Time) logicalClock {
+	return logicalClock{reading: reading, at: at, first: reading}
 }
 
 func (c *logicalClock) read(now time.Time) Stamp {
@@ -45,3 +51,52 @@ func (c *logicalClock) receive(other Stamp, now time.Time) {
 
 // stampOf returns the reading that the clock had at a past time of this machine.
 func (c *logicalClock) stampOf(t, now time.Time) Stamp { return c.read(now).Add(min(t.Sub(now), 0)) }
+
+// Clock returns the reading of the logical clock, for ReceiveClock on another controller.
+func (j *Journal) Clock() Stamp {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.clock.read(j.now())
+}
+
+// ReceiveClock takes the reading of a controller that asks for facts. Call it before Since or Page answers that
+// controller. The reading is 0 if an earlier release asks.
+func (j *Journal) ReceiveClock(other Stamp) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.receiveClock(other)
+}
+
+// receiveClock moves the clock forward to a reading. If the first reading shows that it has lagged since its start, the
+// facts since then move with it. Otherwise they would seem older than what the others saw before them: a power-off
+// would come before the node's last report, and an operation before an order that it followed. The caller holds j.mu.
+func (j *Journal) receiveClock(other Stamp) {
+	now := j.now()
+	if lag := time.Duration(other - j.clock.read(now)); lag > 0 && j.clock.first != 0 {
+		j.moveStamps(j.clock.first, lag)
+	}
+	j.clock.receive(other, now)
+	j.clock.first = 0
+}
+
+// moveStamps adds lag to all stamps that are later than a reading. The caller holds j.mu.
+func (j *Journal) moveStamps(after Stamp, lag time.Duration) {
+	move := func(stamps ...*Stamp) (moved bool) {
+		for _, s := range stamps {
+			if *s > after {
+				*s, moved = s.Add(lag), true
+			}
+		}
+		return moved
+	}
+	for node, r := range j.records {
+		if move(r.stamps()...) {
+			r.sortRuns()
+			r.concluded = nil
+			j.markChanged(node)
+		}
+	}
+	for _, m := range j.local {
+		move(&m.stamp)
+	}
+}

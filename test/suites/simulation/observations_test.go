@@ -164,6 +164,7 @@ func (p *process) fetchObservations(peer *controller) {
 			paged = losses
 			continue
 		}
+		source.journal.ReceiveClock(p.journal.Clock())
 		news := source.since(cursor, p.hears)
 		if len(news.Facts.Runs)+len(news.Facts.Sightings) == 0 {
 			cursor = news.Next
@@ -205,6 +206,7 @@ func (p *process) mayHaveMissed(since time.Time) bool {
 // fetchPage copies all that a peer remembers, which is one page for so few nodes, and reports whether that worked.
 func (p *process) fetchPage(source *process) bool {
 	w := p.world
+	source.journal.ReceiveClock(p.journal.Clock())
 	page, asked, sent := source.journal.Page("", true), w.now, source.clock.now().Round(0)
 	page.Updates, page.From = page.WithTimes(overTheWire), source.name
 	overTheWire(&page.Watched)
