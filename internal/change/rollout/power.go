@@ -129,7 +129,8 @@ func (t *turn) drainedForStop(n subject) outcome {
 }
 
 // followAgentStop has the agent shut down a node whose BMC fails. Silence alone proves nothing, so the node counts as
-// off only if its agent has reported the shutdown before. Unless it decides, the BMC is still to be tried.
+// off only if its agent has reported the shutdown before, and its BMC has failed all tries or its daily check. Unless
+// followAgentStop decides, the BMC is still to be tried.
 func (t *turn) followAgentStop(n subject) (_ outcome, decides bool) {
 	b := n.boot
 	fails := n.failures > 0 && n.stuck != "" && n.result == "" || t.bmcFault(n.Node) != ""
@@ -150,10 +151,14 @@ func (t *turn) followAgentStop(n subject) (_ outcome, decides bool) {
 	}
 	if nodestate.IsAlive(b, t.Now) {
 		n.silent = time.Time{}
-	} else if n.silent = cmp.Or(n.silent, t.Now); fails && t.Now.Sub(n.silent) >= offAfter {
+	} else {
+		n.silent = cmp.Or(n.silent, t.Now)
+	}
+	hasNoTriesLeft := fails && n.failures >= maxTries
+	if !n.silent.IsZero() && t.Now.Sub(n.silent) >= offAfter && (hasNoTriesLeft || t.bmcFault(n.Node) != "") {
 		return outcome{verdict: complete}, true
 	}
-	return outcome{}, fails && n.failures >= maxTries && (!t.isLate(n) || !n.silent.IsZero())
+	return outcome{}, hasNoTriesLeft && (!t.isLate(n) || !n.silent.IsZero())
 }
 
 // unconfirmedOff names the nodes of an operation that only their agents have shut down.
