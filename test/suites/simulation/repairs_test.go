@@ -24,7 +24,8 @@ func (w *world) checkRepair(p *process, m *machine, o *order) {
 	if m.isReady() && b.ready < w.now-knownWithin && !p.mayNotHear(m) {
 		w.fail(healthyNodeCut, "%s cuts the power of %s", o, b.id)
 	}
-	answered := p.slurmAnswered[p.state.SchedulerOfName(m.name)]
+	// A node that has just got another scheduler keeps its jobs in the former one until it boots.
+	answered := max(p.slurmAnswered[p.state.SchedulerOfName(m.name)], p.slurmAnswered[m.seat.scheduler])
 	if m.scheduled && answered < w.now-viewAge-underWay {
 		w.fail(schedulerIgnored, "%s cuts the power of %s; the last answer was at %s", o, b.id, answered)
 	}
