@@ -128,8 +128,9 @@ func (s State) cancelMaintenance(r Rollout) State {
 		}
 		s = s.dropMaintenance(m.Node)
 		for _, other := range earlier {
-			if m.Stage = other.Progress[m.Node].Stage; m.Stage == StageWaiting || m.Stage == StageDrain {
-				m.Operation, m.Reason, m.Author, m.Until = other.Name, other.Why, other.Author, other.Until.UTC()
+			if stage := other.Progress[m.Node].Stage; stage == StageWaiting || stage == StageDrain {
+				m.Stage, m.Operation = stage, other.Name
+				m.Reason, m.Author, m.Until = other.Why, other.Author, other.Until.UTC()
 				s = s.putMaintenance(m)
 			}
 		}

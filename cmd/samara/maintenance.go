@@ -137,7 +137,7 @@ outages follow the table.`,
 			views, err = c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})
 		}
 		var operations []api.RolloutView
-		if err == nil {
+		if err == nil && a.output == "table" {
 			operations, err = c.Operations(ctx, "")
 		}
 		names := mapSlice(all, func(m fleet.Maintenance) string { return m.Node })
@@ -150,7 +150,7 @@ outages follow the table.`,
 // formatOutages returns a line for each outage that is still to begin.
 func formatOutages(operations []api.RolloutView) (text string) {
 	for _, v := range operations {
-		if !v.State.Ended() && v.At.After(v.Started) {
+		if !v.State.Ended() && !v.PlannedFor().IsZero() {
 			text += fmt.Sprintf("planned for %s: %s of %s\n", minuteOrDash(v.At), v.Name, fleet.FoldNames(v.Nodes()))
 		}
 	}

@@ -61,7 +61,7 @@ func operationTable(rows []rollout.ListedOperation) (t table, names []string) {
 	t = table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
 	for _, r := range rows {
 		start := ago(r.Started, time.Now())
-		if r.At.After(r.Started) { // it has not begun
+		if !r.At.IsZero() {
 			start = "at " + minuteOrDash(r.At)
 		}
 		t.add(r.Name, string(r.State), fmt.Sprintf("%d/%d", r.Done, r.Count), fmt.Sprint(r.Failed), start, r.Nodes)

@@ -409,7 +409,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 // addOrders adds the orders that are open in a restored state to its plan.
 func (p *RestorePlan) addOrders(state fleet.State) {
 	step := func(format string, args ...any) { p.Steps = append(p.Steps, fmt.Sprintf(format, args...)) }
-	for _, one := range rollout.All(state) {
+	for _, one := range state.OperationsAndOutages() {
 		if one.State.Ended() {
 			continue
 		}

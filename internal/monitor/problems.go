@@ -58,7 +58,7 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 	if v.from.Notifier != nil {
 		f.Webhooks = v.from.Notifier.Failing(state)
 	}
-	for _, r := range rollout.All(state) {
+	for _, r := range state.OperationsAndOutages() {
 		if r.State == fleet.RolloutRunning || r.State == fleet.RolloutScheduled && !f.Now.Before(r.At) {
 			f.Rollouts = append(f.Rollouts, operations().View(r))
 		}

@@ -2,7 +2,6 @@ package access
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -26,7 +25,7 @@ func Leftovers(state fleet.State, u fleet.User, now time.Time) (warnings []strin
 			requests = append(requests, m.Node)
 		}
 	}
-	for _, r := range slices.AppendSeq(slices.Collect(state.Operations()), state.Outages()) {
+	for _, r := range state.OperationsAndOutages() {
 		if r.Author == author && !r.State.Ended() {
 			operations = append(operations, fmt.Sprintf("%s (%s)", r.Name, r.State))
 		}

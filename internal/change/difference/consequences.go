@@ -45,8 +45,9 @@ func (c *Comparer) operationWarnings(record fleet.Record) (warnings []string) {
 	for _, n := range record.Changed {
 		isGone[n.Name] = n.After.Node == nil
 	}
-	for _, one := range slices.AppendSeq(slices.Collect(c.Before.Operations()), c.Before.Outages()) {
-		if one.State.Ended() || one.Purpose == fleet.PurposeClusterStop && one.At.After(one.Started) { // it plans again
+	for _, one := range c.Before.OperationsAndOutages() {
+		plansAgain := one.Purpose == fleet.PurposeClusterStop && !one.PlannedFor().IsZero()
+		if one.State.Ended() || plansAgain {
 			continue
 		}
 		lost := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {

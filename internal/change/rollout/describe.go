@@ -24,7 +24,7 @@ type Description struct {
 	Purpose string    `json:"purpose,omitempty"` // empty for a rollout
 	Author  string    `json:"author"`
 	Started time.Time `json:"started,omitzero"`
-	At      time.Time `json:"at,omitzero"` // the time that a planned outage has
+	At      time.Time `json:"at,omitzero"` // see fleet.Rollout.PlannedFor
 	Summary string    `json:"summary"`     // Progress, in which the nodes of a rollout are "ready" and not "done"
 
 	// Progress is one line, without the name.
@@ -86,7 +86,7 @@ func Describe(v RolloutView) Description {
 		Purpose:  string(v.Purpose),
 		Author:   v.Author,
 		Started:  v.Started,
-		At:       v.At,
+		At:       v.PlannedFor(),
 		Summary:  v.summary("ready"),
 		Progress: v.Summary(),
 		Nodes:    v.CountNodes(),

@@ -48,11 +48,6 @@ func Find(state fleet.State, name string) (fleet.Rollout, bool) {
 	return state.Rollout(name)
 }
 
-// All returns the operations, and then the outages that have not begun.
-func All(state fleet.State) []fleet.Rollout {
-	return slices.AppendSeq(slices.Collect(state.Operations()), state.Outages())
-}
-
 // NextOfOutage returns what is due for a scheduled outage, or nil. It begins while a majority of the clocks is in the
 // time for that, and pauses once no majority can be. So a wrong clock of a minority has no effect.
 func (c Cluster) NextOfOutage(one fleet.Rollout, clocks Clocks) *fleet.BeginOutage {
@@ -122,7 +117,7 @@ func (c Cluster) whyNotBegun(one fleet.Rollout) string {
 // reservations returns those of the outages that are ahead, and of the maintenances and the stop that they have become.
 func (c Cluster) reservations() (all []scheduler.Reservation) {
 	stop, _ := c.State.Stopped()
-	for _, one := range All(c.State) {
+	for _, one := range c.State.OperationsAndOutages() {
 		if one.At.IsZero() || one.State == fleet.RolloutAborted {
 			continue
 		}
@@ -157,7 +152,7 @@ func (c Cluster) warnOfOutage(plan fleet.Rollout, nodes []string) []string {
 
 // warnOfOtherMaintenances returns a warning for each start of a maintenance that is not done with some of the nodes.
 func (c Cluster) warnOfOtherMaintenances(nodes []string) (warnings []string) {
-	for _, one := range All(c.State) {
+	for _, one := range c.State.OperationsAndOutages() {
 		if one.State.Ended() || one.Purpose != fleet.PurposeMaintenanceStart {
 			continue
 		}

@@ -20,7 +20,7 @@ func PauseForRestore(state fleet.State, now time.Time, author string) (_ fleet.S
 			state, err = state.Apply(fleet.Entry{Command: c, At: at, Author: author}, state.Revision()+1)
 		}
 	}
-	for _, one := range All(state) {
+	for _, one := range state.OperationsAndOutages() {
 		if one.State.Ended() {
 			continue
 		}

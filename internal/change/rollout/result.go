@@ -308,7 +308,7 @@ type ListedOperation struct {
 	Target  string             `json:"target,omitempty"`
 	State   fleet.RolloutState `json:"state"`
 	Started time.Time          `json:"started"`
-	At      time.Time          `json:"at,omitzero"` // see fleet.Schedule
+	At      time.Time          `json:"at,omitzero"` // see fleet.Rollout.PlannedFor
 	Nodes   string             `json:"nodes"`       // cut as by fleet.FoldNames
 	Count   int                `json:"node_count"`
 	Done    int                `json:"done_count"`
@@ -318,7 +318,7 @@ type ListedOperation struct {
 // Row returns the row of v in a list.
 func (v RolloutView) Row() ListedOperation {
 	return ListedOperation{
-		Name: v.Name, Target: v.Describe(), State: v.State, Started: v.Started, At: v.At,
+		Name: v.Name, Target: v.Describe(), State: v.State, Started: v.Started, At: v.PlannedFor(),
 		Nodes: fleet.FoldNames(v.Nodes()), Count: v.CountNodes(), Done: v.CountReady(), Failed: len(v.Failed),
 	}
 }

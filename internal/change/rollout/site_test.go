@@ -263,7 +263,7 @@ func (s *site) settle() {
 	goesOn := func(one fleet.Rollout) bool {
 		return IsActive(one) || one.State == fleet.RolloutScheduled && one.At.Sub(s.Now) < time.Hour
 	}
-	for quiet := 0; quiet < 30 && slices.ContainsFunc(All(s.State), goesOn); quiet++ {
+	for quiet := 0; quiet < 30 && slices.ContainsFunc(s.State.OperationsAndOutages(), goesOn); quiet++ {
 		before := s.State.Revision()
 		if s.tick(); s.State.Revision() != before {
 			quiet = 0

@@ -30,7 +30,7 @@ type Skip struct {
 func (c Cluster) PlanSkip(nodes []string, name, user string) (fleet.SkipNodes, error) {
 	skip := fleet.SkipNodes{Nodes: map[string][]string{}, Reason: "skipped by " + user, Keep: true}
 	selected, hint := setOf(nodes), "samara operation list shows all"
-	for _, one := range All(c.State) {
+	for _, one := range c.State.OperationsAndOutages() {
 		own := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {
 			return !selected[node] || !one.Concerns(node)
 		})

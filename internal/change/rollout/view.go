@@ -195,7 +195,7 @@ func (c Cluster) OtherViews() []RolloutView {
 // ViewsOf returns the views of some of the rollouts and other operations, the latest first.
 func (c Cluster) ViewsOf(include func(fleet.Rollout) bool) []RolloutView {
 	views := []RolloutView{}
-	for _, one := range All(c.State) {
+	for _, one := range c.State.OperationsAndOutages() {
 		if include(one) {
 			views = append(views, c.View(one))
 		}

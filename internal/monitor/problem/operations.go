@@ -17,7 +17,7 @@ import (
 // paused returns the check for the paused operations with a fleet.Rollout.Noun.
 func paused(noun string) func(Facts) []finding {
 	return func(f Facts) (all []finding) {
-		for _, one := range rollout.All(f.State) {
+		for _, one := range f.State.OperationsAndOutages() {
 			if one.State != fleet.RolloutPaused || one.Noun() != noun {
 				continue
 			}

@@ -261,7 +261,7 @@ func (w *world) repair() {
 	for _, c := range w.controllers {
 		w.setClock(c, 0)
 	}
-	for _, r := range rollout.All(w.log.committed.State()) {
+	for _, r := range w.log.committed.State().OperationsAndOutages() {
 		if !r.State.Ended() {
 			w.setRollout(r.Name, fleet.RolloutAborted)
 		}

@@ -128,7 +128,7 @@ func (s *slurm) isReserved(m *machine, ends time.Duration) bool {
 func (w *world) compareReservations(found *violations) {
 	state, left := w.log.committed.State(), maps.Clone(w.slurm.reservations)
 	stop, _ := state.Stopped()
-	for _, r := range rollout.All(state) {
+	for _, r := range state.OperationsAndOutages() {
 		name := workload.ReservationName(state, r.Name)
 		_, isAhead := state.Outage(r.Name)
 		needs := func(node string) bool {

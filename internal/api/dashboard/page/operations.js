@@ -55,8 +55,7 @@ export function operationTable(label, all, current) {
     Progress: (r) => operationBar(r.nodes, r),
     "#Done": (r) => `${number(r.ready)} of ${number(r.nodes)}`,
     "#Failed": (r) => r.failed,
-    Started: (r) =>
-      Date.parse(r.at ?? "") > Date.parse(r.started ?? "") ? ["planned for ", timeOf(r.at)] : timeOf(r.started),
+    Started: (r) => r.at ? ["planned for ", timeOf(r.at)] : timeOf(r.started),
     By: (r) => r.author,
   }, "There has been no operation yet.", (r) => r.name);
 }
