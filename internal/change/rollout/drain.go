@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/pending"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -139,15 +140,15 @@ func (r *Run) Looked(result power.Result, now time.Time) {
 func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 	seen, answered := t.Scheduled.Nodes[n.Name]
 	runs := nodestate.IsUp(n.boot, t.Now)
-	renamed := cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name &&
+	elsewhere := jobsElsewhere(n, name)
+	isElsewhere := elsewhere != "" &&
 		(runs || nodestate.MayHaveJobs(n.boot) && !t.wasDead(n) && n.boot.PoweredOff.IsZero())
 	m, inMaintenance := t.State.Maintenance(n.Name)
 	switch {
-	case renamed && inMaintenance && m.Stage == "" && !m.Unrepaired: // it was drained under its former name
+	case isElsewhere && inMaintenance && m.Stage == "" && !m.Unrepaired: // it was drained before that change
 		return outcome{verdict: complete}
-	case renamed:
-		return fail("it was renamed, and %s may still have jobs there under the name %s; "+
-			"drain that name there, and reboot it", name, n.boot.EnrolledAs)
+	case isElsewhere:
+		return fail("%s", elsewhere)
 	case !t.hasView(n):
 	case t.Scheduled.Unknown[n.Name]:
 		return fail("%s has no node of that name, so its jobs are not known; %s", name,
@@ -164,6 +165,20 @@ func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 		return outcome{verdict: complete}
 	}
 	return outcome{}
+}
+
+// jobsElsewhere returns why a node's scheduler does not show the jobs of its present boot, or "" if it does. A restore
+// can give a running node another scheduler.
+func jobsElsewhere(n subject, name fleet.Scheduler) string {
+	switch joined := pending.Scheduler(n.boot); {
+	case joined != "" && joined != name:
+		return fmt.Sprintf("it has the scheduler %s, but has booted into %s and may have jobs there; "+
+			"drain it in %[2]s, and reboot it", name, joined)
+	case cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name:
+		return fmt.Sprintf("it was renamed, and %s may still have jobs there under the name %s; "+
+			"drain that name there, and reboot it", name, n.boot.EnrolledAs)
+	}
+	return ""
 }
 
 // hasLostJobs reports whether the jobs that a scheduler still has on a node are known to have ended with its boot. That

@@ -160,6 +160,19 @@ func TestADrainCommandCountsOnlyWithEvidence(t *testing.T) {
 	`)
 }
 
+func TestNoSchedulerSpeaksForABootThatHasJoinedAnother(t *testing.T) {
+	play(t, nextTurn, `
+		slurm, reports settings=scheduler=kubernetes:
+			power-off, in drain => c1 fails: it has the scheduler slurm, but has booted into kubernetes* | done
+			reboot, in drain => c1 fails: it has the scheduler slurm* | done
+			maintenance-start, in drain => c1 fails: it has the scheduler slurm* | done
+			repair, in drain, quarantined => c1 fails: it has the scheduler slurm* | done
+			power-off, in drain, dies => c1 fails: it has the scheduler slurm* | done
+			power-off, in drain, seen drained, off, after 5s => c1 to shutdown
+		slurm, reports settings=scheduler=slurm, power-off, in drain, seen drained, after 5s => c1 to shutdown
+	`)
+}
+
 func TestASchedulerDecidesWhenItsNodeIsDrained(t *testing.T) {
 	play(t, nextTurn, `
 		slurm, power-off, in drain:

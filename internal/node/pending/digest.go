@@ -28,6 +28,13 @@ const (
 	digestVersion = "1"
 )
 
+// schedulerKey has the scheduler that a boot has joined, by its name. It is no reason for a reboot, but a release
+// before schedulerFormat would take it for one.
+const (
+	schedulerKey    = "scheduler"
+	schedulerFormat = 18
+)
+
 // defaults are the values that have the same effect as an unset field, by fleet.Field.Path.
 var defaults = fieldtag.ByPath("default")
 
@@ -89,7 +96,16 @@ func (t Target) Digest(n fleet.Node, kernel *fleet.RunningKernel, kept fleet.Set
 		d[kernelVersion] = hash(kernel.Release)
 		d[kernelArgs] = hash(strings.Join(slices.DeleteFunc(slices.Clone(kernel.Args), namesPort), " "))
 	}
+	if name := t.State.SchedulerOfName(n.Name); name != "" && t.State.Format() >= schedulerFormat {
+		d.Set(schedulerKey, string(name))
+	}
 	return fleet.SettingsDigest(d.Encode())
+}
+
+// Scheduler returns the scheduler that a node had when a boot enrolled, or "" if it had none or that is not known.
+func Scheduler(b fleet.Boot) fleet.Scheduler {
+	booted, _ := parse(b.Settings)
+	return fleet.Scheduler(booted.Get(schedulerKey))
 }
 
 // RunningKernel returns the release of the kernel that a boot of the version v runs, or "" if that is not known.
@@ -192,6 +208,7 @@ func hash(text string) []string {
 func differences(booted, next digests) (reasons []string) {
 	all := maps.Clone(booted)
 	maps.Copy(all, next)
+	delete(all, schedulerKey)
 	for reason := range all {
 		// A BMC keeps what is no longer set, and a boot that is no longer attested runs the same programs.
 		needsNothing := next.Get(reason) == "" && (IsWrittenToBMC(reason) || reason == attestation)

@@ -369,6 +369,20 @@ func TestDigestsShowNothingOfPasswords(t *testing.T) {
 	l.want("no password, so that the BMC keeps its own", "")
 }
 
+func TestABootKeepsItsSchedulerWhichIsNoReason(t *testing.T) {
+	l := newLab(t, false)
+	if got := Scheduler(l.boot); got != "" {
+		t.Errorf("without a scheduler: got %q", got)
+	}
+	l.set("scheduler=slurm")
+	l.reboot()
+	l.set("scheduler=kubernetes")
+	reasons := l.cache.Reasons(l.state, l.name, l.boot, l.boot.Image)
+	if got := Scheduler(l.boot); got != fleet.SchedulerSlurm || len(reasons) > 0 {
+		t.Errorf("got %q and the reasons %q, want slurm and none", got, reasons)
+	}
+}
+
 // Running nodes keep their digests through an upgrade. If this test fails, raise digestVersion.
 func TestDigestsAreThoseOfEarlierReleases(t *testing.T) {
 	l := newLab(t, false)

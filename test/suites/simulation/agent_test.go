@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/pending"
 )
 
 // An agent is a model of package bootagent in one boot: when it reports what, and what it does with the answers.
@@ -15,6 +16,8 @@ type agent struct {
 	server     int // how often it has turned to another controller
 	phases     []reachedPhase
 	enrolledAs string
+	settings   fleet.SettingsDigest
+	scheduler  fleet.Scheduler
 	wakeKey    []byte   // nil until it has enrolled
 	wakeUps    []uint64 // the times in those that it has taken
 
@@ -60,6 +63,8 @@ func (m *machine) runAgent(b *boot) {
 	n, err := state.Resolve(own.Name)
 	must(err)
 	b.enrolledAs, b.wakeKey = n.Name, cluster.WakeKey(n.Name, b.id)
+	b.settings = pending.Target{State: state, Config: state.For(n.Name), Image: b.image}.Digest(n, nil, "")
+	b.scheduler = n.Scheduler
 	m.join(seat{n.Scheduler, n.Name})
 	b.withdrawn = !m.oldAgent && state.WithdrawalOf(n, fleet.Boot{}) != nil
 	reach(0, fleet.PhaseManifest)
@@ -135,7 +140,7 @@ func (m *machine) reportInterval() time.Duration {
 
 func (m *machine) report(b *boot) fleet.Report {
 	r := fleet.Report{BootID: b.id, Image: b.image, Draining: b.draining, Rebooting: b.rebooting}
-	r.EnrolledAs, r.Config, r.Wipe = b.enrolledAs, b.config, b.wipe
+	r.EnrolledAs, r.Settings, r.Config, r.Wipe = b.enrolledAs, b.settings, b.config, b.wipe
 	if !m.oldAgent {
 		r.Uptime, r.AnswersProbes = m.world.now-b.phases[0].at, true
 		r.RebootsItself = b.leaves

@@ -106,6 +106,10 @@ func (m *machine) deserves(p *process, r fleet.Rollout, reason string) bool {
 		return m.switchedOff > 0
 	case strings.HasPrefix(reason, "it was renamed"):
 		return m.wasDeleted()
+	case strings.HasPrefix(reason, "it has the scheduler "):
+		return slices.ContainsFunc(m.boots, func(b *boot) bool {
+			return b.scheduler != "" && strings.Contains(reason, "has booted into "+string(b.scheduler))
+		})
 	case strings.HasPrefix(reason, "it does not report"):
 		return m.wasHidden(p, began-knownWithin)
 	case strings.HasPrefix(reason, "it has booted without its burn-in"):
