@@ -53,7 +53,7 @@ func (w *world) expectDown(m *machine, within time.Duration, cause string) {
 		return
 	}
 	w.after(within, func() {
-		if m.present() != b || !w.wasUndisturbed(since) {
+		if m.present() != b || !w.wasUndisturbed(since) || !b.reported { // controllers forget a deleted node
 			return
 		}
 		w.inject(deathTimed)
