@@ -53,12 +53,14 @@ type OverviewLine struct {
 
 	Summary     *OverviewSummary      `json:"summary,omitzero"`
 	Selection   *OverviewSelection    `json:"selection,omitzero"` // if the request has one
-	Problems    []OverviewProblem     `json:"problems,omitzero"`
 	Controllers []ControllerView      `json:"controllers,omitzero"`
 	Rollouts    []rollout.Description `json:"rollouts,omitzero"`   // that have not ended
 	Operations  []rollout.Description `json:"operations,omitzero"` // the others that have not ended
 	Downloads   []Download            `json:"downloads,omitzero"`  // of the image versions that nodes fetch now
 	Phases      []nodestate.PhaseTime `json:"phases,omitzero"`     // of the latest boots
+
+	// Problems come last, since the dashboard's port compresses only what precedes them.
+	Problems []OverviewProblem `json:"problems,omitzero"`
 }
 
 // An OverviewSummary is the part of a Status that does not grow with the cluster.
