@@ -55,7 +55,7 @@ type peers struct {
 	state  func() fleet.State
 	client *api.PeerClient
 	merge  func(o api.Observations, from string) (pause time.Duration) // see observationMerger
-	clock  func() observe.Stamp                                        // of the journal
+	clock  func() observe.Stamp                                        // reads the logical clock of the journal
 	gossip func() []mesh.Member
 	epoch  *machines.Epoch
 	logger *slog.Logger
