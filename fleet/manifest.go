@@ -294,7 +294,7 @@ type ReportResponse struct {
 	// Checks are new health checks for a node that fails the former ones; nil if there are none.
 	Checks *HealthChecks `json:"checks,omitempty"`
 
-	// Undrain is the present command for a node that is up and fails a step; nil for other nodes.
+	// Undrain is the present command for a node that is up and fails a step, or has run its drain command; else nil.
 	Undrain *string `json:"undrain,omitempty"`
 
 	Health HealthPolicy `json:"health,omitzero"`

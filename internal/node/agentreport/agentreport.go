@@ -100,9 +100,12 @@ func undeclared(state fleet.State, node string, faults []fleet.Fault) (names []s
 	return names
 }
 
-// newUndrain returns the present undrain command of a node that is up and does not get ready, or nil.
+// newUndrain returns the present undrain command of a node that may run it next, or nil. Such a node is up and does not
+// get ready, or it has run a drain command, which is always the present one.
 func newUndrain(state fleet.State, b fleet.Boot) *string {
-	if b.Failure == "" || !b.Reached(fleet.PhaseBooted) || b.Reached(fleet.PhaseReady) {
+	isStuck := b.Failure != "" && b.Reached(fleet.PhaseBooted) && !b.Reached(fleet.PhaseReady)
+	isWithdrawn := b.Health.Withdrawal == fleet.WithdrawalDraining || b.Health.Withdrawal == fleet.WithdrawalDrained
+	if !isStuck && !isWithdrawn && !b.Draining {
 		return nil
 	}
 	n, err := state.Resolve(b.Node)
