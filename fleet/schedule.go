@@ -35,9 +35,10 @@ func (s State) OperationsAndOutages() []Rollout {
 	return slices.AppendSeq(slices.Collect(s.Operations()), s.Outages())
 }
 
-// PlannedFor returns the time of an outage that has not begun, and the zero time for any other operation.
+// PlannedFor returns the time of an outage that is still to begin, and the zero time for any other operation.
 func (r Rollout) PlannedFor() time.Time {
-	if r.Wave() > 0 || !r.At.After(r.Started) { // a leader whose clock is behind begins it with a Started before At
+	hasBegun := !r.At.After(r.Started) || r.Wave() > 0 // a leader whose clock is behind gives it a Started before At
+	if hasBegun || r.State.Ended() {
 		return time.Time{}
 	}
 	return r.At

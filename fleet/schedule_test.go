@@ -81,6 +81,7 @@ func TestAnOutageIsPlannedUntilItBegins(t *testing.T) {
 	}{
 		"no outage":             {Rollout{Started: at}, time.Time{}},
 		"ahead":                 {Rollout{Schedule: outage, Started: early}, at},
+		"aborted":               {Rollout{Schedule: outage, Started: early, State: RolloutAborted}, time.Time{}},
 		"begun":                 {Rollout{Schedule: outage, Started: at}, time.Time{}},
 		"begun by a slow clock": {Rollout{Schedule: outage, Started: early, WavesBegun: []time.Time{early}}, time.Time{}},
 	} {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -147,12 +148,16 @@ outages follow the table.`,
 	})
 }
 
-// formatOutages returns a line for each outage that is still to begin.
+// formatOutages returns a line for each outage that is still to begin, the next one first.
 func formatOutages(operations []api.RolloutView) (text string) {
-	for _, v := range operations {
-		if !v.State.Ended() && !v.PlannedFor().IsZero() {
-			text += fmt.Sprintf("planned for %s: %s of %s\n", minuteOrDash(v.At), v.Name, fleet.FoldNames(v.Nodes()))
+	planned := slices.DeleteFunc(operations, func(v api.RolloutView) bool { return v.PlannedFor().IsZero() })
+	slices.SortStableFunc(planned, func(a, b api.RolloutView) int { return a.At.Compare(b.At) })
+	for _, v := range planned {
+		text += fmt.Sprintf("planned for %s: %s of %s", minuteOrDash(v.At), v.Name, fleet.FoldNames(v.Nodes()))
+		if v.Why != "" {
+			text += ": " + printable(v.Why)
 		}
+		text += "\n"
 	}
 	return text
 }

@@ -167,8 +167,8 @@ func (t *turn) unconfirmedOff() string {
 		isDone := cmp.Or(t.stages[node], t.one.Progress[node].Stage) == fleet.StageDone
 		return stops(t.one) && isDone && t.Latest[node].Health.PoweringOff && !t.precedenceOf(node, t.one.Started).IsOff
 	})
-	return reasonIf(len(nodes) > 0, fleet.FoldNames(nodes)+": shut down by their agents; no BMC has confirmed "+
-		"that their power is off, and without one they cannot be switched on remotely")
+	return reasonIf(len(nodes) > 0, fleet.FoldNames(nodes)+": shut down by the agent; no BMC has confirmed "+
+		"that the power is off, and switching it on remotely needs a BMC that works")
 }
 
 func (c Cluster) bmcFault(n fleet.Node) string {

@@ -40,7 +40,7 @@ func TestTheAgentShutsDownAMachineWhoseBMCFails(t *testing.T) {
 			after 16s 16s 16s 10m => c1 fails: it cannot be switched off: 500 | done
 			dies, after 29s => soft c1
 			dies, after 30s => soft c1
-			dies, after 16s 16s 1s => c1 to done | done: c1: shut down by their agents; no BMC has confirmed *
+			dies, after 16s 16s 1s => c1 to done | done: c1: shut down by the agent; no BMC has confirmed *
 			dies, after 16s, answer state=on error=slow, after 16s 1s => -
 			dies, elect, after 1s 16s 16s 1s => c1 to done | done: c1: shut down *
 			answer, after 16s 1s, off => c1 to done | done
