@@ -92,7 +92,7 @@ func (c Cluster) warnOfPending(nodes []string) []string {
 }
 
 // leftUnfinished returns warnings about the nodes that an aborted update or maintenance has not finished with.
-func leftUnfinished(r fleet.Rollout) []string {
+func leftUnfinished(state fleet.State, r fleet.Rollout) []string {
 	in := func(stages ...fleet.Stage) func(string) bool {
 		return func(node string) bool { return slices.Contains(stages, r.Progress[node].Stage) }
 	}
@@ -100,8 +100,8 @@ func leftUnfinished(r fleet.Rollout) []string {
 	case r.State != fleet.RolloutAborted || r.Reason != "": // after a reason, a rollback follows
 		return nil
 	case r.Purpose == fleet.PurposeMaintenanceStart:
-		return warnOf(r.Reached(), in(fleet.StageWaiting, fleet.StageDrain), "not drained by the time of the abort, and "+
-			"back in service unless another operation holds the maintenance; samara maintenance list shows that")
+		return warnOf(slices.DeleteFunc(r.Reached(), state.InMaintenance), in(fleet.StageWaiting, fleet.StageDrain),
+			"not drained by the time of the abort, and no longer in maintenance")
 	case r.Update == nil:
 		return nil
 	}

@@ -55,10 +55,11 @@ func TestAnAbortedMaintenanceNamesTheNodesThatItGivesUp(t *testing.T) {
 	}, `
 		maintenance-start c[1-2], c[1-2] in drain:
 			=> -
-			aborted => c[1-2]: not drained by the time of the abort, and back in service unless *
+			aborted => c[1-2]: not drained by the time of the abort, and no longer in maintenance
 			in done, aborted => c2: not drained *
 		maintenance-start, aborted => c1: not drained *
 		plan-outage maintenance-start, aborted => -
+		maintenance-start name=first, in drain, plan-outage maintenance-start, comes, aborted => -
 	`)
 }
 
