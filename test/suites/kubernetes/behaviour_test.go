@@ -177,7 +177,8 @@ func (s *site) drainNamesPods(t *testing.T) {
 	s.await(t, "samara problem list", `operation-blocked.* never evicts a pod .* in the namespace default`)
 	s.sh(t, "kubectl delete pdb two")
 	for _, s.asked = range s.cluster.Controllers {
-		s.await(t, "samara operation status", `pod default/web-\S+ The disruption budget one needs 1 healthy pods`)
+		s.await(t, "samara operation status", `held up by pods: The disruption budget one needs 1 healthy pods`)
+		s.await(t, "samara operation status", `c0000: pod default/web-\S+ .*\(eviction refused\)`)
 	}
 	s.want(t, cordons, "^c0000 true maintenance: fans$")
 	s.sh(t, "kubectl delete pdb one")
