@@ -232,6 +232,7 @@ func (s *site) absentNodesAreDrained(t *testing.T) {
 	awaitCount(t, "pods serve", 1, s.pods.mark)
 	s.crowd.Nodes[3].SwitchOff()
 	s.sh(t, "kubectl patch node c0003 --subresource status --patch '"+fmt.Sprintf(nodeStatus, "Unknown", "", "")+"'")
+	s.await(t, "samara node list c0003", "dead") // an earlier order would wait for its pod
 	s.sh(t, "samara maintenance start c0003 c0004 -m dead --yes; kubectl delete deployment,pdb web")
 	s.crowd.Nodes[3].SwitchOn(s.lifetime())
 	s.crowd.Nodes[4].SwitchOn(s.lifetime())
