@@ -24,6 +24,9 @@ type Abort struct {
 	Returned []Return     `json:"returned,omitempty"` // nodes that never ran the target, and have again what they had
 	Kept     []string     `json:"kept,omitempty"`     // nodes that have run the target, and keep it
 	Untried  []string     `json:"untried,omitempty"`  // nodes that never ran it, and have nothing else to return to
+
+	// Undrained are the nodes of an aborted maintenance that may still have jobs, and are in no maintenance any more.
+	Undrained []string `json:"undrained,omitempty"`
 }
 
 // A Return is nodes that went back to the same image version or revision.
@@ -36,6 +39,11 @@ type Return struct {
 // their wave and never ran it return to what they had. The commands never raise the cluster's format.
 // Once they are applied, Abort returns no more of them.
 func (c Cluster) Abort(r fleet.Rollout) (Abort, []fleet.Command) {
+	if _, neverBegan := c.State.Outage(r.Name); r.Purpose == fleet.PurposeMaintenanceStart && !neverBegan {
+		return Abort{Undrained: filter(slices.Concat(r.Waves...), func(node string) bool {
+			return !r.Progress[node].Stage.Ended() && !c.State.InMaintenance(node)
+		})}, nil
+	}
 	return c.takeBack(r, func(string) bool { return true })
 }
 

@@ -448,6 +448,9 @@ func (v RolloutView) AbortLines(fold func([]string) string) (lines []string) {
 		nodes := fold(a.Untried)
 		lines = append(lines, fmt.Sprintf("warning: %s never ran %s and still get it: %s", nodes, target, why))
 	}
+	if len(a.Undrained) > 0 {
+		lines = append(lines, fold(a.Undrained)+": not drained by the time of the abort, and no longer in maintenance")
+	}
 	return lines
 }
 

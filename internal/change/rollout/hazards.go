@@ -91,19 +91,13 @@ func (c Cluster) warnOfPending(nodes []string) []string {
 		"a boot by the firmware applies BIOS settings that are pending there; samara node hardware NODES --bios shows them")
 }
 
-// leftUnfinished returns warnings about the nodes that an aborted update or maintenance has not finished with.
-func leftUnfinished(state fleet.State, r fleet.Rollout) []string {
+// leftUnfinished returns warnings about the nodes that an aborted update has not finished with.
+func leftUnfinished(r fleet.Rollout) []string {
+	if r.Update == nil || r.State != fleet.RolloutAborted || r.Reason != "" { // after a reason, a rollback follows
+		return nil
+	}
 	in := func(stages ...fleet.Stage) func(string) bool {
 		return func(node string) bool { return slices.Contains(stages, r.Progress[node].Stage) }
-	}
-	switch {
-	case r.State != fleet.RolloutAborted || r.Reason != "": // after a reason, a rollback follows
-		return nil
-	case r.Purpose == fleet.PurposeMaintenanceStart:
-		return warnOf(slices.DeleteFunc(r.Reached(), state.InMaintenance), in(fleet.StageWaiting, fleet.StageDrain),
-			"not drained by the time of the abort, and no longer in maintenance")
-	case r.Update == nil:
-		return nil
 	}
 	return append(
 		warnOf(r.Reached(), in(fleet.StageBIOS, fleet.StageReboot),

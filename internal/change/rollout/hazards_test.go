@@ -49,20 +49,6 @@ func TestOnlyAPlanThatBootsByTheFirmwareWarnsOfPendingSettings(t *testing.T) {
 	`)
 }
 
-func TestAnAbortedMaintenanceNamesTheNodesThatItGivesUp(t *testing.T) {
-	play(t, func(s *scenario) []string {
-		return s.view().Warnings
-	}, `
-		maintenance-start c[1-2], c[1-2] in drain:
-			=> -
-			aborted => c[1-2]: not drained by the time of the abort, and no longer in maintenance
-			in done, aborted => c2: not drained *
-		maintenance-start, aborted => c1: not drained *
-		plan-outage maintenance-start, aborted => -
-		maintenance-start name=first, in drain, plan-outage maintenance-start, comes, aborted => -
-	`)
-}
-
 func TestAnUpdateWarnsOfWritesThatItHasNotReadBack(t *testing.T) {
 	play(t, func(s *scenario) []string {
 		return s.view().Warnings

@@ -96,7 +96,7 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 		omitted[r.LeftOut[node].Reason] = append(omitted[r.LeftOut[node].Reason], node)
 	}
 	view.Omitted = byReason(omitted)
-	view.Warnings = slices.Concat(view.Warnings, leftUnfinished(c.State, r), warnOfWritten(r, view.Skipped))
+	view.Warnings = slices.Concat(view.Warnings, leftUnfinished(r), warnOfWritten(r, view.Skipped))
 	if undone := UndoneTarget(c.State, r); undone != "" {
 		view.Warnings = append(view.Warnings, undone)
 	}

@@ -5,6 +5,7 @@ declare namespace Api {
     kept?: string[];
     returned?: Return[];
     target?: Target;
+    undrained?: string[];
     untried?: string[];
   }
   interface Acceptance {
