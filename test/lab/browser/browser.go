@@ -52,6 +52,9 @@ exec node "$@"`
 // Its environment has only env, which is a list of NAME=VALUE, and PATH, HOME, TMPDIR and LC_ALL.
 // Its standard output and standard error go to w. When ctx ends, it is killed.
 func (r *Runner) Run(ctx context.Context, in lab.Namespace, env []string, w io.Writer, args ...string) error {
+	if err := awaitAddresses(ctx, in); err != nil {
+		return err
+	}
 	scratch, err := os.MkdirTemp("", "samara-browser") // short enough for Chromium's sockets
 	if err != nil {
 		return err
@@ -69,6 +72,15 @@ func (r *Runner) Run(ctx context.Context, in lab.Namespace, env []string, w io.W
 		return fmt.Errorf("node %q: %w", args, err)
 	}
 	return nil
+}
+
+// awaitAddresses waits until no IPv6 address of a namespace is tentative. Chromium drops its connections when an
+// address becomes valid, which a new link's own address does after about two seconds.
+func awaitAddresses(ctx context.Context, in lab.Namespace) error {
+	return lab.Poll(ctx, func(ctx context.Context) (bool, string) {
+		out, err := in.Output(ctx, "ip", "-6", "address", "show", "tentative", "-dadfailed")
+		return err == nil && out == "", fmt.Sprint("tentative addresses: ", out, err)
+	})
 }
 
 // Test runs files with the test runner of Node.js, one after the other. Otherwise it is like Run.
