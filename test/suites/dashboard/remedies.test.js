@@ -27,7 +27,8 @@ if (!hangs) {
 
   test("a limited technician's button covers only their nodes", async (t) => {
     const page = await logInAs(t, "theo", "--role", "technician", "--nodes", "c[0003-0004]");
-    await button(problem(page, "nodes-down"), "Power on").click();
+    // For a second, the page may still show the silence of c0003 that the test before has ended.
+    await button(problem(page, "nodes-down").filter({ hasText: "c[0003-0004]" }), "Power on").click();
     await page.getByRole("dialog").getByText("samara power on 'c[0003-0004]' --wait").waitFor();
   });
 
