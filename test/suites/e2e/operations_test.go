@@ -190,7 +190,7 @@ func (o *operated) foreignDrainStays(t *testing.T) {
 	o.await(t, job, "RUNNING")
 	o.sh(t, "scontrol update nodename=n1 state=drain reason=cable")
 	o.mustRun(t, "maintenance", "start", "n1", "-m", "firmware", "--yes", "--detach")
-	o.await(t, "samara maintenance list", ".* draining .*firmware")
+	o.await(t, "samara maintenance list", `.* draining: job \d+ of root .*firmware`)
 	o.mustRun(t, "maintenance", "end", "n1", "--yes", "--detach")
 	o.awaitOperation(t, fleet.PurposeMaintenanceEnd)
 	o.in(t, o.node, "touch /tmp/finish")
