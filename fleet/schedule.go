@@ -30,20 +30,6 @@ func (s State) Outages() iter.Seq[Rollout] { return values(s.outages) }
 // Outage returns the one of Outages with that name.
 func (s State) Outage(name string) (Rollout, bool) { return found(s.outages, name) }
 
-// OperationsAndOutages returns the operations, and then the outages that have not begun.
-func (s State) OperationsAndOutages() []Rollout {
-	return slices.AppendSeq(slices.Collect(s.Operations()), s.Outages())
-}
-
-// PlannedFor returns the time of an outage that is still to begin, and the zero time for any other operation.
-func (r Rollout) PlannedFor() time.Time {
-	hasBegun := !r.At.After(r.Started) || r.Wave() > 0 // a leader whose clock is behind gives it a Started before At
-	if hasBegun || r.State.Ended() {
-		return time.Time{}
-	}
-	return r.At
-}
-
 // scheduleOutage adds an outage. Whether other operations are in its way shows only at its time.
 func (s State) scheduleOutage(r Rollout, a entryContext) (State, error) {
 	if err := s.checkOperation(r); err != nil {

@@ -71,22 +71,3 @@ func TestOutagesAreBounded(t *testing.T) {
 		t.Errorf("got %v with %d outages, want a refusal", err, l.outages.len())
 	}
 }
-
-func TestAnOutageIsPlannedUntilItBegins(t *testing.T) {
-	at, early := time.Unix(1000, 0), time.Unix(900, 0)
-	outage := Schedule{At: at}
-	for name, c := range map[string]struct {
-		Rollout
-		want time.Time
-	}{
-		"no outage":             {Rollout{Started: at}, time.Time{}},
-		"ahead":                 {Rollout{Schedule: outage, Started: early}, at},
-		"aborted":               {Rollout{Schedule: outage, Started: early, State: RolloutAborted}, time.Time{}},
-		"begun":                 {Rollout{Schedule: outage, Started: at}, time.Time{}},
-		"begun by a slow clock": {Rollout{Schedule: outage, Started: early, WavesBegun: []time.Time{early}}, time.Time{}},
-	} {
-		if got := c.PlannedFor(); !got.Equal(c.want) {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
-		}
-	}
-}

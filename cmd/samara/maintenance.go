@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -150,7 +151,8 @@ outages follow the table.`,
 
 // formatOutages returns a line for each outage that is still to begin, the next one first.
 func formatOutages(operations []api.RolloutView) (text string) {
-	planned := slices.DeleteFunc(operations, func(v api.RolloutView) bool { return v.PlannedFor().IsZero() })
+	isNotPlanned := func(v api.RolloutView) bool { return outage.PlannedFor(v.Rollout).IsZero() }
+	planned := slices.DeleteFunc(operations, isNotPlanned)
 	slices.SortStableFunc(planned, func(a, b api.RolloutView) int { return a.At.Compare(b.At) })
 	for _, v := range planned {
 		text += fmt.Sprintf("planned for %s: %s of %s", minuteOrDash(v.At), v.Name, fleet.FoldNames(v.Nodes()))

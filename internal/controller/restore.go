@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/image/blob"
@@ -409,7 +410,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 // addOrders adds the orders that are open in a restored state to its plan.
 func (p *RestorePlan) addOrders(state fleet.State) {
 	step := func(format string, args ...any) { p.Steps = append(p.Steps, fmt.Sprintf(format, args...)) }
-	for _, one := range state.OperationsAndOutages() {
+	for _, one := range outage.WithOperations(state) {
 		if one.State.Ended() {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
@@ -58,7 +59,7 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 	if v.from.Notifier != nil {
 		f.Webhooks = v.from.Notifier.Failing(state)
 	}
-	for _, r := range state.OperationsAndOutages() {
+	for _, r := range outage.WithOperations(state) {
 		if r.State == fleet.RolloutRunning || r.State == fleet.RolloutScheduled && !f.Now.Before(r.At) {
 			f.Rollouts = append(f.Rollouts, operations().View(r))
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -25,7 +26,7 @@ func Leftovers(state fleet.State, u fleet.User, now time.Time) (warnings []strin
 			requests = append(requests, m.Node)
 		}
 	}
-	for _, r := range state.OperationsAndOutages() {
+	for _, r := range outage.WithOperations(state) {
 		if r.Author == author && !r.State.Ended() {
 			operations = append(operations, fmt.Sprintf("%s (%s)", r.Name, r.State))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -45,8 +46,8 @@ func (c *Comparer) operationWarnings(record fleet.Record) (warnings []string) {
 	for _, n := range record.Changed {
 		isGone[n.Name] = n.After.Node == nil
 	}
-	for _, one := range c.Before.OperationsAndOutages() {
-		plansAgain := one.Purpose == fleet.PurposeClusterStop && !one.PlannedFor().IsZero()
+	for _, one := range outage.WithOperations(c.Before) {
+		plansAgain := one.Purpose == fleet.PurposeClusterStop && !outage.PlannedFor(one).IsZero()
 		if one.State.Ended() || plansAgain {
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -24,7 +25,7 @@ type Description struct {
 	Purpose string    `json:"purpose,omitempty"` // empty for a rollout
 	Author  string    `json:"author"`
 	Started time.Time `json:"started,omitzero"`
-	At      time.Time `json:"at,omitzero"` // see fleet.Rollout.PlannedFor
+	At      time.Time `json:"at,omitzero"` // see outage.PlannedFor
 	Summary string    `json:"summary"`     // Progress, in which the nodes of a rollout are "ready" and not "done"
 
 	// Progress is one line, without the name.
@@ -86,7 +87,7 @@ func Describe(v RolloutView) Description {
 		Purpose:  string(v.Purpose),
 		Author:   v.Author,
 		Started:  v.Started,
-		At:       v.PlannedFor(),
+		At:       outage.PlannedFor(v.Rollout),
 		Summary:  v.summary("ready"),
 		Progress: v.Summary(),
 		Nodes:    v.CountNodes(),

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
@@ -117,7 +118,7 @@ func (c Cluster) whyNotBegun(one fleet.Rollout) string {
 // reservations returns those of the outages that are ahead, and of the maintenances and the stop that they have become.
 func (c Cluster) reservations() (all []scheduler.Reservation) {
 	stop, _ := c.State.Stopped()
-	for _, one := range c.State.OperationsAndOutages() {
+	for _, one := range outage.WithOperations(c.State) {
 		if one.At.IsZero() || one.State == fleet.RolloutAborted {
 			continue
 		}
@@ -152,7 +153,7 @@ func (c Cluster) warnOfOutage(plan fleet.Rollout, nodes []string) []string {
 
 // warnOfOtherMaintenances returns a warning for each start of a maintenance that is not done with some of the nodes.
 func (c Cluster) warnOfOtherMaintenances(nodes []string) (warnings []string) {
-	for _, one := range c.State.OperationsAndOutages() {
+	for _, one := range outage.WithOperations(c.State) {
 		if one.State.Ended() || one.Purpose != fleet.PurposeMaintenanceStart {
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 )
 
 // This file keeps a restored cluster from acting on orders that people may have taken back since the backup.
@@ -20,7 +21,7 @@ func PauseForRestore(state fleet.State, now time.Time, author string) (_ fleet.S
 			state, err = state.Apply(fleet.Entry{Command: c, At: at, Author: author}, state.Revision()+1)
 		}
 	}
-	for _, one := range state.OperationsAndOutages() {
+	for _, one := range outage.WithOperations(state) {
 		if one.State.Ended() {
 			continue
 		}

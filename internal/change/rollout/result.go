@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -308,7 +309,7 @@ type ListedOperation struct {
 	Target  string             `json:"target,omitempty"`
 	State   fleet.RolloutState `json:"state"`
 	Started time.Time          `json:"started"`
-	At      time.Time          `json:"at,omitzero"` // see fleet.Rollout.PlannedFor
+	At      time.Time          `json:"at,omitzero"` // see outage.PlannedFor
 	Nodes   string             `json:"nodes"`       // cut as by fleet.FoldNames
 	Count   int                `json:"node_count"`
 	Done    int                `json:"done_count"`
@@ -318,7 +319,7 @@ type ListedOperation struct {
 // Row returns the row of v in a list.
 func (v RolloutView) Row() ListedOperation {
 	return ListedOperation{
-		Name: v.Name, Target: v.Describe(), State: v.State, Started: v.Started, At: v.PlannedFor(),
+		Name: v.Name, Target: v.Describe(), State: v.State, Started: v.Started, At: outage.PlannedFor(v.Rollout),
 		Nodes: fleet.FoldNames(v.Nodes()), Count: v.CountNodes(), Done: v.CountReady(), Failed: len(v.Failed),
 	}
 }

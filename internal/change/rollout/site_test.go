@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
@@ -263,7 +264,7 @@ func (s *site) settle() {
 	goesOn := func(one fleet.Rollout) bool {
 		return IsActive(one) || one.State == fleet.RolloutScheduled && one.At.Sub(s.Now) < time.Hour
 	}
-	for quiet := 0; quiet < 30 && slices.ContainsFunc(s.State.OperationsAndOutages(), goesOn); quiet++ {
+	for quiet := 0; quiet < 30 && slices.ContainsFunc(outage.WithOperations(s.State), goesOn); quiet++ {
 		before := s.State.Revision()
 		if s.tick(); s.State.Revision() != before {
 			quiet = 0

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -30,7 +31,7 @@ type Skip struct {
 func (c Cluster) PlanSkip(nodes []string, name, user string) (fleet.SkipNodes, error) {
 	skip := fleet.SkipNodes{Nodes: map[string][]string{}, Reason: "skipped by " + user, Keep: true}
 	selected, hint := setOf(nodes), "samara operation list shows all"
-	for _, one := range c.State.OperationsAndOutages() {
+	for _, one := range outage.WithOperations(c.State) {
 		own := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {
 			return !selected[node] || !one.Concerns(node)
 		})

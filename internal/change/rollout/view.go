@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -195,7 +196,7 @@ func (c Cluster) OtherViews() []RolloutView {
 // ViewsOf returns the views of some of the rollouts and other operations, the latest first.
 func (c Cluster) ViewsOf(include func(fleet.Rollout) bool) []RolloutView {
 	views := []RolloutView{}
-	for _, one := range c.State.OperationsAndOutages() {
+	for _, one := range outage.WithOperations(c.State) {
 		if include(one) {
 			views = append(views, c.View(one))
 		}

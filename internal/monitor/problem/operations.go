@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -17,7 +18,7 @@ import (
 // paused returns the check for the paused operations with a fleet.Rollout.Noun.
 func paused(noun string) func(Facts) []finding {
 	return func(f Facts) (all []finding) {
-		for _, one := range f.State.OperationsAndOutages() {
+		for _, one := range outage.WithOperations(f.State) {
 			if one.State != fleet.RolloutPaused || one.Noun() != noun {
 				continue
 			}

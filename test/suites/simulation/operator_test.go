@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
@@ -261,7 +262,7 @@ func (w *world) repair() {
 	for _, c := range w.controllers {
 		w.setClock(c, 0)
 	}
-	for _, r := range w.log.committed.State().OperationsAndOutages() {
+	for _, r := range outage.WithOperations(w.log.committed.State()) {
 		if !r.State.Ended() {
 			w.setRollout(r.Name, fleet.RolloutAborted)
 		}

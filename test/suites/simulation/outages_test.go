@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	workload "github.com/samara-hpc/samara/internal/node/scheduler"
 )
@@ -128,7 +129,7 @@ func (s *slurm) isReserved(m *machine, ends time.Duration) bool {
 func (w *world) compareReservations(found *violations) {
 	state, left := w.log.committed.State(), maps.Clone(w.slurm.reservations)
 	stop, _ := state.Stopped()
-	for _, r := range state.OperationsAndOutages() {
+	for _, r := range outage.WithOperations(state) {
 		name := workload.ReservationName(state, r.Name)
 		_, isAhead := state.Outage(r.Name)
 		needs := func(node string) bool {
