@@ -22,9 +22,15 @@ type Edit struct {
 	// The present content becomes the previous one.
 	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`
 
-	// Renames are the nodes that keep their hold and their silences under another name. The edit itself still deletes
-	// the old node and puts the new one.
+	// Renames are the nodes that keep their hold, their silences and their secrets under another name. The edit itself
+	// still deletes the old node and puts the new one.
 	Renames []Rename `json:"renames,omitempty" since:"10"`
+
+	// NodeSecretsOf gives the nodes that the edit puts the secrets that they had at a revision, and lost by a deletion.
+	NodeSecretsOf Revision `json:"node_secrets_of,omitempty" since:"18"`
+
+	// NodeSecrets sets secrets of nodes, which the edit may add. Only a controller can seal them.
+	NodeSecrets *SetNodeSecrets `json:"node_secrets,omitempty" since:"18"`
 
 	oldFormat int // that of the entry that it was decoded from, if that is older than Format; otherwise 0
 }
@@ -108,16 +114,24 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 	if err := e.followRenames(c.Renames); err != nil {
 		return s, err
 	}
-	if len(c.Secrets) > 0 {
+	e.moveNodeSecrets(c)
+	e.recoverNodeSecrets(c)
+	switch {
+	case len(c.Secrets) > 0:
 		return e.restoreSecrets(c.Secrets, a.rev)
+	case c.NodeSecrets != nil:
+		return c.NodeSecrets.apply(e.State, a)
 	}
 	return e.State, nil
 }
 
 // check validates c without a state.
 func (c Edit) check() error {
-	if len(c.Puts)+len(c.Deletes)+len(c.Secrets) == 0 {
+	if len(c.Puts)+len(c.Deletes)+len(c.Secrets) == 0 && c.NodeSecrets == nil {
 		return fmt.Errorf("%w change: it names no object", ErrInvalid)
+	}
+	if len(c.Secrets) > 0 && c.NodeSecrets != nil {
+		return fmt.Errorf("%w change: it both restores and sets secrets", ErrInvalid)
 	}
 	seen := make(map[Ref]bool, len(c.Puts)+len(c.Deletes))
 	for i, r := range c.Refs() {

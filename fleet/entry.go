@@ -111,6 +111,9 @@ var kinds = map[string]commandKind{
 	"repair.request":     {18, RequestReplacement{}},
 	"fault.record":       {18, RecordFaults{}},
 	"fault.clear":        {18, ClearFaults{}},
+	"secret.stage":       {18, StageNodeSecrets{}},
+	"node.secret.set":    {18, SetNodeSecrets{}},
+	"node.secret.change": {18, ChangeNodeSecret{}},
 }
 
 // Limits on an entry.

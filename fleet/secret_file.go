@@ -19,7 +19,7 @@ type SecretFile struct {
 // Limits on secret files.
 const (
 	MaxSecretFile  = 256 << 10 // bytes of one
-	maxSecretFiles = 1000
+	MaxSecretFiles = 1000      // that all nodes share
 )
 
 // SecretFile returns the secret file with that path.
@@ -47,8 +47,8 @@ func (c SetSecretFile) apply(s State, a entryContext) (State, error) {
 		return s, fmt.Errorf("%w secret file %s: %d bytes, at most %d", ErrInvalid, f.Path, f.Size, MaxSecretFile)
 	}
 	_, exists := s.SecretFile(f.Path)
-	if !exists && s.secrets.len() >= maxSecretFiles {
-		return s, fmt.Errorf("%w change: more than %d secret files", ErrInvalid, maxSecretFiles)
+	if !exists && s.secrets.len() >= MaxSecretFiles {
+		return s, fmt.Errorf("%w change: more than %d secret files", ErrInvalid, MaxSecretFiles)
 	}
 	f.Revision, f.Origin = a.rev, 0
 	s.operation = &Operation{Kind: ObjectSecret, Name: f.Path, Action: "set"}

@@ -81,7 +81,7 @@ func (s State) keepSecret(path string, rev Revision) State {
 
 // trimPreviousSecrets drops previous contents of deleted secret files, the oldest first, while there are too many.
 func (s State) trimPreviousSecrets() State {
-	excess := s.oldSecrets.len() - maxSecretFiles
+	excess := s.oldSecrets.len() - MaxSecretFiles
 	if excess <= 0 {
 		return s
 	}
@@ -123,8 +123,8 @@ func (s State) restoreSecrets(versions []SecretVersion, rev Revision) (State, er
 	}
 	const named = 5
 	switch {
-	case s.secrets.len() > maxSecretFiles:
-		return s, fmt.Errorf("%w change: more than %d secret files", ErrInvalid, maxSecretFiles)
+	case s.secrets.len() > MaxSecretFiles:
+		return s, fmt.Errorf("%w change: more than %d secret files", ErrInvalid, MaxSecretFiles)
 	case len(paths) == 0:
 		s.operation = nil
 	case len(paths) > named:

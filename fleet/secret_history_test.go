@@ -83,7 +83,7 @@ func TestTheRenderersStateHasNoPreviousSecrets(t *testing.T) {
 
 func TestPreviousSecretsAreBounded(t *testing.T) {
 	s := mustApply(t, start(t), setSecret("/k", "a", true), setSecret("/k", "b", true))
-	for i := range maxSecretFiles {
+	for i := range MaxSecretFiles {
 		path := fmt.Sprint("/", i)
 		s = mustApply(t, s, setSecret(path, "x", true), DeleteSecretFile{Path: path, KeepPrevious: true})
 	}

@@ -60,6 +60,8 @@ type snapshotRecord struct {
 	Outage         *Rollout        `json:"outage,omitempty" since:"18"`
 	Result         *Result         `json:"result,omitempty" since:"18"`
 	Faults         *FaultRecord    `json:"faults,omitempty" since:"18"`
+	NodeSecrets    *NodeSecrets    `json:"node_secrets,omitempty" since:"18"`
+	Staged         *stagedPiece    `json:"staged,omitempty" since:"18"`
 }
 
 type historyHead struct {
@@ -226,6 +228,12 @@ func (s *State) collections(r *snapshotRecord) []collection {
 		collect(&r.Outage, s.outages.all(), func(r *Rollout) { store(&s.outages, r.Name, r) }),
 		collect(&r.Result, s.results.all(), func(r *Result) { *s = s.putResult(*r) }),
 		collect(&r.Faults, pointers(s.FaultRecords()), func(r *FaultRecord) { *s = s.putFaults(*r) }),
+		collect(&r.NodeSecrets, pointers(s.AllNodeSecrets()), func(n *NodeSecrets) {
+			s.nodeSecrets = s.nodeSecrets.put(*n)
+		}),
+		collect(&r.Staged, slices.Values(s.nodeSecrets.staged), func(p *stagedPiece) {
+			s.nodeSecrets.staged = append(s.nodeSecrets.staged, p)
+		}),
 		collect(&r.Outcome, s.outcomes.all(), func(o *Outcome) { s.outcomes = s.outcomes.add(o) }),
 		collect(&r.History, ifSet(head), func(h *historyHead) { s.history.since = h.Since }),
 		collect(&r.Change, changes, func(c *Record) { s.history = s.history.add(newHistoryRecord(*c)) }),

@@ -66,6 +66,8 @@ type State struct {
 
 	sso        *SSO        // never modified
 	kubernetes *Kubernetes // never modified
+
+	nodeSecrets secretStore
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -184,6 +186,7 @@ func (s State) Apply(e Entry, rev Revision) (State, error) {
 	next.rev = rev
 	if err == nil {
 		next = s.recordHistory(next, e)
+		next.nodeSecrets = next.nodeSecrets.expire(next.history.since)
 	}
 	if e.ID != "" {
 		next.outcomes = next.outcomes.add(newOutcome(e.ID, rev, err))
@@ -218,7 +221,7 @@ func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
 // silences, wipes, prefetches, webhooks, leases of BMCs, TPMs, maintenances, burn-ins, single sign-on, the API
-// server of Kubernetes, outages, results, faults and the previous contents of secret files.
+// server of Kubernetes, outages, results, faults, the secrets of nodes and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
@@ -227,7 +230,7 @@ func (s State) WithoutHistory() State {
 	s.bmcLeases, s.bmcLeasesByMAC = tree[BMCLease]{}, tree[BMCLease]{}
 	s.tpms, s.tpmNodes = tree[*EnrolledTPM]{}, tree[string]{}
 	s.unfinished, s.maintenance, s.machines = nil, tree[*Maintenance]{}, tree[*Machine]{}
-	s.sso, s.kubernetes, s.stop = nil, nil, clusterStop{}
+	s.sso, s.kubernetes, s.stop, s.nodeSecrets = nil, nil, clusterStop{}, secretStore{}
 	s.outages, s.results, s.faults = tree[*Rollout]{}, tree[*Result]{}, tree[*FaultRecord]{}
 	return s
 }

@@ -31,7 +31,8 @@ const (
 	AboutCAKey      = "ca-key"
 	AboutHostKeys   = "host-key-seed"
 	AboutKubernetes = "kubernetes-token"
-	AboutSecretFile = "secret " // and the path
+	AboutSecretFile = "secret "      // and the path
+	AboutNodeSecret = "node secret " // and the path; without the node, which a rename changes
 )
 
 // Seal encrypts a secret for the replicated state. Each controller has the key in a file, so that the state alone, such as a
