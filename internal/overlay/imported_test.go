@@ -295,14 +295,14 @@ func TestTraceFindsComputedNames(t *testing.T) {
 		return []byte("/etc/last\n"), r.Path == "/etc/warewulf/next" || r.Kind == ReadLink
 	})
 	want := []Read{
-		{"/a.ww", ReadFile, "/usr/local/etc/group"},
-		{"/b.ww", ReadFile, "/etc/warewulf/next"},
-		{"/b.ww", ReadFile, "/etc/last"},
-		{"/b.ww", ReadFile, "/etc/warewulf/keys/n1"},
-		{"/c.ww", ReadLink, "/etc/link"},
-		{"/c.ww", ReadServer, ""},
-		{"/b.ww", ReadFile, "/etc/warewulf/keys/n2"},
-		{"/b.ww", ReadFile, "/etc/warewulf/keys/n3"},
+		{"/a.ww", ReadFile, "/usr/local/etc/group", ""},
+		{"/b.ww", ReadFile, "/etc/warewulf/next", ""},
+		{"/b.ww", ReadFile, "/etc/last", ""},
+		{"/b.ww", ReadFile, "/etc/warewulf/keys/n1", "n1"},
+		{"/c.ww", ReadLink, "/etc/link", ""},
+		{"/c.ww", ReadServer, "", ""},
+		{"/b.ww", ReadFile, "/etc/warewulf/keys/n2", "n2"},
+		{"/b.ww", ReadFile, "/etc/warewulf/keys/n3", "n3"},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v\nwant %v", got, want)

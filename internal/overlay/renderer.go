@@ -193,7 +193,11 @@ func (r *Renderer) root(node string, image fleet.ImageRef) (fleet.Node, *root, e
 	n = r.site.State.WithArchOf(n, image)
 	of := &root{site: r.site, node: newNode(r.site.State, n), image: image, server: r.site.serverOf(n)}
 	of.layouts = r.layouts
-	return n, of, nil
+	var err error
+	if len(r.site.OwnPaths) > 0 {
+		of.own, err = r.site.OwnSecrets(node)
+	}
+	return n, of, err
 }
 
 // idOf returns a hash of the files of system or runtime overlays. Files have the digest of their content.

@@ -16,7 +16,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/slurm"
-	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // An input is something that a template can read and that can change without the template. The result of a template is kept for as
@@ -37,7 +36,7 @@ const (
 	inServer                  // the controller that the node uses
 	inCluster                 // networks, controllers and cluster settings
 	inNodes                   // all nodes
-	inSecrets                 // secret files and the seed of host keys
+	inSecrets                 // shared secret files, the paths of those of nodes, and the seed of host keys
 	inImageFiles              // the image that the node runs, and the current versions of others
 	inChanged                 // when the overlay was changed last
 	inSlurm                   // the resource slurm alone, so that nodes with resources of their own share one slurm.conf
@@ -50,6 +49,7 @@ const (
 	inHostLines               // the lines of all nodes in a hosts file
 	inNetwork                 // the network of its own address
 	inLayout                  // in a check, its interfaces without their own addresses; see layout
+	inOwnSecrets              // the secrets that the node has for itself
 	numInputs
 )
 
@@ -119,6 +119,8 @@ func (d *root) digest(i input) fleet.Digest {
 			d.digests[i] = d.layout()
 		case inTags:
 			d.digests[i] = digestOfTags(d.node.Tags)
+		case inOwnSecrets:
+			d.digests[i] = d.own.digest()
 		default:
 			d.digests[i] = digestOf(d.values(i))
 		}
@@ -150,6 +152,7 @@ func digestOf(v any) fleet.Digest {
 type root struct {
 	site    *Site
 	node    *Node
+	own     OwnSecrets
 	image   fleet.ImageRef // that the node runs
 	server  server
 	overlay string
@@ -405,21 +408,6 @@ func (d *root) addNote(n note) {
 	if len(d.notes) < maxNotes && !slices.Contains(d.notes, n) {
 		d.notes = append(d.notes, n)
 	}
-}
-
-// secret returns the bytes of a secret file, and whether there is one.
-func (d *root) secret(path string) ([]byte, bool) {
-	d.reads(inSecrets)
-	if content, ok := d.site.Secrets[path]; ok {
-		return content, true
-	}
-	return d.trace(ReadFile, path)
-}
-
-// noSecret describes a secret file that does not exist.
-func (d *root) noSecret(path string) string {
-	return fmt.Sprintf("there is no secret file %s; set it with samara secret set %s FILE%s",
-		path, phrase.ShellPath(path), phrase.Hint(path, sortedKeys(d.site.Secrets)))
 }
 
 // imageFile returns a file of the node's image: nil if the image lacks it, or the node has no image. Callers must

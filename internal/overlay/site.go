@@ -21,6 +21,10 @@ type Site struct {
 	Addresses   map[string]fleet.Addresses // by controller: where nodes of other networks reach it
 	Secrets     map[string][]byte          // by path
 	HostKeySeed []byte
+	// OwnPaths are the paths of the secrets that nodes have for themselves. OwnSecrets returns those of a node, and is
+	// called only if there are such paths. Its results may change while the site stays the same.
+	OwnPaths   []string
+	OwnSecrets func(node string) (OwnSecrets, error)
 	// Content returns the content of a template.
 	Content func(fleet.Digest) ([]byte, error)
 	// Holds reports whether Content has a content. nil means that it has all.
@@ -90,7 +94,7 @@ func (s *Site) digest(i input) fleet.Digest {
 	case inStored:
 		of = slices.Collect(s.State.Profiles())
 	case inSecrets:
-		of = []any{s.Secrets, s.HostKeySeed}
+		of = []any{s.Secrets, s.OwnPaths, s.HostKeySeed}
 	case inCluster:
 		networks := []fleet.Network{}
 		for n := range s.State.Networks() {

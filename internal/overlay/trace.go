@@ -14,6 +14,7 @@ type Read struct {
 	Template string // its path in the overlay
 	Kind     ReadKind
 	Path     string // on the server; only for ReadFile and ReadLink
+	Node     string // that reads it, if it is a file with that name in its path
 }
 
 // A ReadKind is what a Read is for.
@@ -72,7 +73,11 @@ func (d *root) trace(kind ReadKind, path string) ([]byte, bool) {
 	if d.site.read == nil {
 		return nil, false
 	}
-	return d.site.read(Read{d.source, kind, path})
+	r := Read{Template: d.source, Kind: kind, Path: path}
+	if kind == ReadFile && StoredSecretPath(d.node.id, path) != path {
+		r.Node = d.reads(inName).id // other nodes that read the same file must be traced, too
+	}
+	return d.site.read(r)
 }
 
 // linkOverlays can have faults only in interfaces. Their files differ for each node, so parsing the interfaces is much

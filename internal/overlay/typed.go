@@ -135,6 +135,7 @@ func (d *root) GShadow() (string, error) {
 type mergedAccounts struct {
 	image         fleet.ImageRef
 	users, groups fleet.Resource
+	own           fleet.Digest // of the node's own secrets, if nodes have account files among those
 	result        accounts.Result
 }
 
@@ -143,8 +144,14 @@ func (d *root) accounts() (accounts.Result, error) {
 	d.reads(inImageFiles)
 	d.reads(inSecrets)
 	now := mergedAccounts{image: d.image, users: d.resource("localusers"), groups: d.resource("localgroups")}
+	for _, path := range [...]string{usersFile, groupsFile, "/etc/shadow", "/etc/gshadow"} {
+		if len(d.ownPaths(path)) > 0 {
+			d.reads(inOwnSecrets)
+			now.own = d.digest(inOwnSecrets)
+		}
+	}
 	if last := d.site.accounts; last != nil && last.image == now.image && last.users == now.users &&
-		last.groups == now.groups {
+		last.groups == now.groups && last.own == now.own {
 		return last.result, nil
 	}
 	users, faults := accounts.ParseUsers(now.users, version)

@@ -102,6 +102,10 @@ func (w *Worker) ask(ctx context.Context, s *Site, r request, do func(string, fl
 	if err := ctx.Err(); err != nil {
 		return answer{}, err
 	}
+	var err error
+	if r.Secrets, err = s.ownSecrets(r.Nodes); err != nil {
+		return answer{}, err
+	}
 	if w.idle != nil {
 		w.idle.Stop()
 	}
@@ -253,7 +257,7 @@ func (c *connection) failed(err error) error {
 // message returns s for the worker.
 func (c *connection) message(s *Site) (*siteMessage, error) {
 	m := &siteMessage{Addresses: s.Addresses, Secrets: s.Secrets, Seed: s.HostKeySeed, Contents: map[fleet.Digest][]byte{}}
-	m.Partial = s.partial
+	m.Partial, m.OwnPaths = s.partial, s.OwnPaths
 	state := s.State.WithoutHistory()
 	if c.site != nil {
 		if changed := state.ChangedNodes(c.site.State); len(changed) < state.CountNodes()/2 {

@@ -42,7 +42,8 @@ type request struct {
 	Wants wanted
 	Only  []string // see Renderer.Check
 
-	Known []fleet.Digest // contents to leave out of the files
+	Known   []fleet.Digest        // contents to leave out of the files
+	Secrets map[string]OwnSecrets // of the Nodes
 
 	Rejected map[string]string // see Renderer
 
@@ -89,6 +90,7 @@ type siteMessage struct {
 	State     []byte // a snapshot
 	Addresses map[string]fleet.Addresses
 	Secrets   map[string][]byte
+	OwnPaths  []string
 	Seed      []byte
 	Partial   bool
 	Contents  map[fleet.Digest][]byte // of templates and inspected files that the worker does not have
@@ -144,7 +146,8 @@ func RunWorker(in io.Reader, out io.Writer) error {
 type workerProcess struct {
 	*Renderer
 	files map[MissingFile]supplied
-	heap  atomic.Uint64 // bytes, once the site was loaded
+	own   map[string]OwnSecrets // of the nodes of the present request
+	heap  atomic.Uint64         // bytes, once the site was loaded
 
 	mu  sync.Mutex
 	out *gob.Encoder
@@ -169,13 +172,14 @@ func (w *workerProcess) serve(r request) (err error) {
 		}
 		w.SetSite(&Site{
 			State: state, Addresses: m.Addresses, Secrets: m.Secrets, HostKeySeed: m.Seed, partial: m.Partial,
-			Content: w.content, ImageFile: w.imageFile,
+			Content: w.content, ImageFile: w.imageFile, OwnPaths: m.OwnPaths,
+			OwnSecrets:   func(node string) (OwnSecrets, error) { return w.own[node], nil },
 			ImageExcerpt: func(image fleet.ImageRef) ([]byte, error) { return w.imageFile(image, "") },
 		})
 		w.heap.Store(heapSize())
 		debug.SetMemoryLimit(int64(w.heap.Load()) + maxHeap*3/4) // garbage must not count against a template
 	}
-	w.rejected = r.Rejected
+	w.rejected, w.own = r.Rejected, r.Secrets
 	lift, err := limitGrowth()
 	if err != nil {
 		return fmt.Errorf("limit the memory of templates: %w", err)

@@ -55,6 +55,11 @@ func New(c Config) *Cache {
 
 // SiteOf returns what templates can read of a state.
 func (o *Cache) SiteOf(state fleet.State) (*overlay.Site, error) {
+	return o.siteOf(state, state.NodeSecrets)
+}
+
+// siteOf is SiteOf with another source of the secrets of nodes.
+func (o *Cache) siteOf(state fleet.State, secretsOf func(node string) fleet.NodeSecrets) (*overlay.Site, error) {
 	cluster, ok := state.Cluster()
 	if !ok {
 		return nil, fmt.Errorf("cluster: %w", fleet.ErrNotFound)
@@ -68,7 +73,8 @@ func (o *Cache) SiteOf(state fleet.State) (*overlay.Site, error) {
 		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) {
 			return o.ImageFile(state, ref, name)
 		}}
-	s.Holds = o.Blobs.Has
+	s.Holds, s.OwnPaths = o.Blobs.Has, state.NodeSecretPaths()
+	s.OwnSecrets = func(node string) (overlay.OwnSecrets, error) { return SealKey(key).ownSecrets(secretsOf(node)) }
 	s.ImageExcerpt = func(ref fleet.ImageRef) ([]byte, error) { return o.ImageExcerpt(state, ref) }
 	if s.HostKeySeed, err = sealing.Unseal(key, cluster.HostKeySeed, sealing.AboutHostKeys); err != nil {
 		return nil, err
@@ -86,15 +92,20 @@ func (o *Cache) SiteOf(state fleet.State) (*overlay.Site, error) {
 	return s, nil
 }
 
-// Current returns the site of the present state: the same one until something changes that templates can read.
+// Current returns the site of the present state: the same one until something changes that the templates of all nodes
+// can read. It takes the secrets of a node from the newest state, so that a change of those makes no other node stale.
 func (o *Cache) Current() (*overlay.Site, error) {
 	state := o.State()
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.site != nil && o.since < state.LastChange() && onlyOwnSecretsChanged(state, o.since) &&
+		slices.Equal(o.site.OwnPaths, state.NodeSecretPaths()) {
+		o.since = state.LastChange()
+	}
 	if o.site != nil && o.since == state.LastChange() && o.sameAddresses(state) {
 		return o.site, nil
 	}
-	s, err := o.SiteOf(state)
+	s, err := o.siteOf(state, func(node string) fleet.NodeSecrets { return o.State().NodeSecrets(node) })
 	if err == nil {
 		o.site, o.since, o.held = s, state.LastChange(), map[heldSite]*overlay.Site{}
 		o.gzip = &gzipCache{}

@@ -23,10 +23,21 @@ type Wanted struct {
 	AsOf            time.Time      // when site was last known to be the newest one
 
 	image fleet.ImageRef // that it runs
+	own   fleet.Revision // of its own secrets
 	site  *overlay.Site  // that they are of
 	stale bool           // site is not the newest one; only in what Cache.Wanted returns
 	retry time.Time      // when to render them again, since an image or a content was missing; zero if none was
 	asked time.Time      // when the node or somebody for it asked last
+}
+
+// isFor reports whether n is for the hold and the secrets that a node has in a state.
+func (n Wanted) isFor(state fleet.State, node string) bool {
+	return n.Held == state.HeldAt(node) && n.own == state.NodeSecrets(node).Revision
+}
+
+// unrendered returns the Wanted of a node whose files are not known yet.
+func unrendered(state fleet.State, node string, image fleet.ImageRef, asked time.Time) Wanted {
+	return Wanted{image: image, Held: state.HeldAt(node), own: state.NodeSecrets(node).Revision, asked: asked}
 }
 
 // Compare adds to the status that a node reports what it needs to get these files, and why there are none.
@@ -87,6 +98,7 @@ func (o *Cache) ForAgent(
 	o.idle = idlePeriod{}
 	o.nodes[node] = Wanted{
 		image:   r.Image,
+		own:     state.NodeSecrets(node).Revision,
 		System:  all.SystemID,
 		Runtime: all.RuntimeID,
 		site:    s,
@@ -154,8 +166,8 @@ func (o *Cache) Wanted(node string, image fleet.ImageRef) Wanted {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	state, n := o.State(), o.nodes[node]
-	if held := state.HeldAt(node); n.image != image || n.Held != held {
-		n = Wanted{image: image, Held: held}
+	if n.image != image || !n.isFor(state, node) {
+		n = unrendered(state, node, image, now)
 	}
 	stale := n.site != o.siteFor(state, node)
 	if n.asked = now; stale {
@@ -243,8 +255,8 @@ func (o *Cache) stale(state fleet.State) (newest *overlay.Site, some []overlay.N
 			delete(o.nodes, name) // it is gone, or reports to another controller
 			continue
 		}
-		if held := state.HeldAt(name); n.Held != held {
-			n = Wanted{image: n.image, Held: held, asked: n.asked}
+		if !n.isFor(state, name) {
+			n = unrendered(state, name, n.image, n.asked)
 			o.nodes[name] = n
 		}
 		s := o.siteFor(state, name)
@@ -288,9 +300,9 @@ func (o *Cache) renderIDs(ctx context.Context, s *overlay.Site, nodes []overlay.
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, n := range nodes {
-		// The node may have fetched newer files meanwhile, or have got another image or hold.
+		// The node may have fetched newer files meanwhile, or have got another image, hold or secret.
 		now, ok := o.nodes[n.Node]
-		if ok && now.image == n.Image && now.Held == pass.state.HeldAt(n.Node) && !now.AsOf.After(pass.began) {
+		if ok && now.image == n.Image && now.isFor(pass.state, n.Node) && !now.AsOf.After(pass.began) {
 			now.System, now.Runtime = rendered[n.Node].SystemID, rendered[n.Node].RuntimeID
 			now.Failure, now.retry, now.site, now.AsOf = reasons[n.Node], retries[n.Node], s, pass.began
 			o.nodes[n.Node] = now
