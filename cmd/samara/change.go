@@ -257,6 +257,9 @@ func formatObjects(changed []api.Difference, done bool) string {
 		if done {
 			action = map[string]string{"add": "added", "set": "set", "delete": "deleted"}[action]
 		}
+		if g.Nodes != "" {
+			g.Name += " of " + g.Nodes
+		}
 		writeFields(&b, strings.TrimSpace(action+" "+g.Kind+" "+g.Name), g.Fields, g.Action == "set")
 		writeContents(&b, g.Files)
 	}

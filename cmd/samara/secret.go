@@ -19,29 +19,52 @@ import (
 
 func newSecretSet(a *app) *cobra.Command {
 	var o api.ChangeOptions
+	var nodes string
 	cmd := &cobra.Command{
-		Use:   "set PATH [FILE]",
+		Use:   "set PATH [FILE | DIRECTORY]",
 		Short: "Store a file for templates",
 		Long: `Store a file that templates can include by its path, such as the key of munge. The
 content is read from FILE, by default from PATH on this machine; - is standard
 input. It is stored encrypted. Nodes whose overlays include it get it, and
 operators see it among the files of these nodes.
 
+With a DIRECTORY, each node gets a secret of its own: the file whose name is that
+of the node up to the first dot, such as n1.keytab. All are stored, or none, and
+the command names the nodes that lack one. With --nodes, FILE becomes the own
+secret of those nodes. The templates of a node read its own secret before a
+shared one. In the PATH of such secrets, {node} stands for the node's name.
+
 A secret has at most 256 KiB. The content that it replaces is kept: see "samara
 secret restore". Setting the same content again changes nothing.`,
 		Example: `  samara secret set /etc/munge/munge.key
-  openssl rand 1024 | samara secret set /etc/munge/munge.key -`,
+  openssl rand 1024 | samara secret set /etc/munge/munge.key -
+  samara secret set /etc/krb5.keytab keytabs/
+  samara secret set /etc/krb5.keytab n1.keytab --nodes n1`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := fleet.CheckFilePath(args[0]); err != nil {
 				return err
 			}
-			content, err := readSecret(args[len(args)-1], cmd.InOrStdin())
+			from, ofNodes := args[len(args)-1], cmd.Flags().Changed("nodes")
+			if info, err := os.Stat(from); err == nil && info.IsDir() && len(args) == 2 && from != "-" {
+				if ofNodes {
+					return fmt.Errorf("%s is a directory, whose files name their nodes; leave out --nodes", from)
+				}
+				secret, err := readSecretDirectory(from, args[0])
+				if err != nil {
+					return err
+				}
+				return a.change(cmd, o, setNodeSecrets(secret))
+			}
+			content, err := readSecret(from, cmd.InOrStdin())
 			if err == nil {
 				err = api.CheckSecretSize(args[0], len(content))
 			}
 			if err != nil {
 				return err
+			}
+			if ofNodes {
+				return a.setSecretOf(cmd, nodes, args[0], content, o)
 			}
 			return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 				done, err := api.SetSecret.Send(ctx, c, api.SecretContent{Path: args[0], Content: content}, o)
@@ -52,6 +75,7 @@ secret restore". Setting the same content again changes nothing.`,
 			})
 		},
 	}
+	secretNodesFlag(cmd, &nodes, "store FILE as the own secret of these `nodes`")
 	changeFlags(cmd, &o)
 	return cmd
 }
@@ -71,31 +95,56 @@ func readSecret(file string, stdin io.Reader) ([]byte, error) {
 }
 
 func newSecretList(a *app) *cobra.Command {
-	return a.readCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List files that are stored for templates",
 		Long: `List the files that are stored for templates. PREVIOUS is the content that "samara
 secret restore" brings back. Deleted files are in the table while theirs is kept,
-but not in the output for programs.`,
-		Example: `  samara secret list`,
-		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
+but not in the output for programs.
+
+A second table sums up the secrets that nodes have for themselves. With --nodes,
+those are listed one by one, also for programs.`,
+		Example: `  samara secret list
+  samara secret list --nodes n1`,
+		Args: cobra.NoArgs,
+	}
+	var nodes string
+	secretNodesFlag(cmd, &nodes, "list the own secrets of these `nodes`")
+	return a.readCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
+		if cmd.Flags().Changed("nodes") {
+			own, err := c.NodeSecrets(ctx, nodes)
+			return result{data: own, table: nodeSecretTable(own, true), names: nodeSecretPaths(own)}, err
+		}
 		secrets, err := api.ListSecrets.Get(ctx, c)
-		if err != nil {
-			return result{}, err
+		r := result{data: secrets, names: secretPaths(secrets)}
+		if err == nil && a.output == "table" {
+			err = addSecretTables(ctx, c, secrets, &r)
 		}
-		rows := slices.Clone(secrets)
-		if a.output == "table" {
-			previous, err := api.ListPreviousSecrets.Get(ctx, c)
-			if err != nil && !errors.Is(err, fleet.ErrNoRoute) { // a controller of an older release keeps none
-				return result{}, err
-			}
-			rows = append(rows, slices.DeleteFunc(previous, func(f api.SecretFile) bool { return f.Revision != 0 })...)
-			slices.SortFunc(rows, func(a, b api.SecretFile) int { return strings.Compare(a.Path, b.Path) })
-		}
-		return result{data: secrets, table: secretTable(rows), names: secretPaths(secrets)}, nil
+		return r, err
 	})
+}
+
+// addSecretTables gives r the table of the shared secrets, with the deleted ones, and that of the secrets of nodes.
+func addSecretTables(ctx context.Context, c *api.Client, secrets []api.SecretFile, r *result) error {
+	previous, err := api.ListPreviousSecrets.Get(ctx, c)
+	if err != nil && !errors.Is(err, fleet.ErrNoRoute) { // a controller of an older release keeps none
+		return err
+	}
+	own, err := api.ListNodeSecrets.Get(ctx, c)
+	if err != nil && !errors.Is(err, fleet.ErrNoRoute) {
+		return err
+	}
+	rows := slices.Concat(secrets, slices.DeleteFunc(previous, func(f api.SecretFile) bool { return f.Revision != 0 }))
+	slices.SortFunc(rows, func(a, b api.SecretFile) int { return strings.Compare(a.Path, b.Path) })
+	switch r.table = secretTable(rows); {
+	case len(own) == 0:
+	case len(rows) == 0:
+		r.table = nodeSecretTable(own, false)
+	default:
+		r.text, r.table = r.table.String()+"\n"+nodeSecretTable(own, false).String(), table{}
+	}
+	return nil
 }
 
 func secretTable(secrets []api.SecretFile) table {
@@ -125,45 +174,58 @@ func previousSecrets(ctx context.Context, c *api.Client) ([]string, error) {
 
 func newSecretRestore(a *app) *cobra.Command {
 	var o api.ChangeOptions
+	var restore removeFunc
 	cmd := &cobra.Command{
 		Use:   "restore PATH",
 		Short: "Restore the previous content of a secret file",
 		Long: `Restore the content that a secret file had before it was last replaced or deleted.
 The content that this replaces is kept in turn, so a second restore undoes the
-first.`,
+first. Of the secrets that nodes have for themselves, it restores those that were
+changed last, or those of --nodes.`,
 		Example:           `  samara secret restore /etc/munge/munge.key`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, previousSecrets),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return c.RestoreSecret(ctx, args[0], o)
+				return restore(c, ctx, args[0], o)
 			})
 		},
 	}
+	restore = orOfNodes(cmd, fleet.SecretRestore, (*api.Client).RestoreSecret)
 	changeFlags(cmd, &o)
 	return cmd
 }
 
 func newSecretForget(a *app) *cobra.Command {
-	return a.removalCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "forget PATH",
 		Short: "Remove the previous content of a secret file",
 		Long: `Remove the content that a secret file had before it was last replaced or deleted,
 so that nobody can restore one that has leaked. The present content stays. Earlier
 backups still have it, and so do the controllers' logs and snapshots for a while,
-encrypted.`,
+encrypted.
+
+Of the secrets that nodes have for themselves, it removes the previous contents of
+all nodes and the secrets of deleted nodes, or the previous contents of --nodes.`,
 		Example:           `  samara secret forget /etc/munge/munge.key`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, previousSecrets),
-	}, "forget the previous content of secret ", (*api.Client).ForgetSecret)
+	}
+	forget := orOfNodes(cmd, fleet.SecretForget, (*api.Client).ForgetSecret)
+	return a.removalCommand(cmd, "forget the previous content of secret ", forget)
 }
 
 func newSecretDelete(a *app) *cobra.Command {
-	return a.removalCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "delete PATH",
 		Aliases: []string{"rm"},
 		Short:   "Delete a file that is stored for templates",
-		Example: `  samara secret delete /etc/munge/munge.key`,
-		Args:    cobra.ExactArgs(1),
-	}, "delete secret ", (*api.Client).DeleteSecret)
+		Long: `Delete a file that is stored for templates. If no shared secret has that path,
+delete the own secrets of all nodes. The content is kept for "samara secret
+restore".`,
+		Example: `  samara secret delete /etc/munge/munge.key
+  samara secret delete /etc/krb5.keytab --nodes n1`,
+		Args: cobra.ExactArgs(1),
+	}
+	return a.removalCommand(cmd, "delete secret ", orOfNodes(cmd, fleet.SecretDelete, (*api.Client).DeleteSecret))
 }

@@ -69,6 +69,8 @@ func (ch *Changer) describeChange(r *Request, o EditOptions, command fleet.Comma
 		}
 	case fleet.SetUserNodes:
 		return describeUserNodes(command, before, after)
+	case fleet.SetNodeSecrets, fleet.ChangeNodeSecret:
+		return Change{Changed: nodeSecretDifferences(command, before, after)}
 	case fleet.Edit:
 		refs = command.Refs()
 		for _, v := range command.Secrets {
@@ -115,6 +117,7 @@ func (ch *Changer) describeChange(r *Request, o EditOptions, command fleet.Comma
 	}
 	ch.compareContents(r, o, changed, before, after)
 	done.Kept = keptSecrets(changed, after)
+	done.Changed = append(done.Changed, nodeSecretDifferences(command, before, after)...)
 	return done
 }
 

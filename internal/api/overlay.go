@@ -44,6 +44,8 @@ type OverlaysChange struct {
 
 	// Prune deletes the objects and overlays that the change does not have, of the kinds that it has.
 	Prune bool `json:"prune,omitempty"`
+
+	NodeSecrets []NodeSecretContents `json:"node_secrets,omitempty"` // also of nodes that the edit adds
 }
 
 // Pruned returns c.Edit with the deletions that c.Prune makes in a state.
@@ -60,6 +62,11 @@ func (c OverlaysChange) Pruned(state fleet.State) fleet.Edit {
 // validate implements validator.
 func (c *OverlaysChange) validate(r *Request) error {
 	c.Edit = r.maskPasswords(c.Edit)
+	for _, secret := range c.NodeSecrets {
+		if err := secret.validate(r); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -133,8 +140,9 @@ var (
 		edits: true, limit: MaxOverlayChange,
 		doc: "Add, replace and delete files of an overlay, all or none."}
 	ChangeOverlays = Endpoint[OverlaysChange, Change]{route: "POST /v1/overlays", allow: operators, plans: true,
-		changes: true, edits: true, limit: MaxOverlayChange, query: []Parameter{overwriteParam},
-		doc: "Change several overlays together with nodes, profiles and networks, all or none."}
+		changes: true, edits: true, large: true, limit: MaxOverlayChange + maxNodeSecrets,
+		query: []Parameter{overwriteParam},
+		doc:   "Change several overlays together with nodes, profiles and networks, all or none."}
 	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{route: "POST /v1/overlays/check", allow: operators,
 		readOnly: true,
 		doc:      "Render the overlays of all nodes, and return what fails. The answer is lines of JSON."}

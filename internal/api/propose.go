@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/patience"
@@ -121,7 +122,7 @@ func (ch *Changer) ChangeConfig(
 		if err != nil {
 			return Change{}, err
 		}
-		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 {
+		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 && edit.NodeSecrets == nil {
 			if o.stale && !r.DryRun {
 				return Change{}, ch.errStale()
 			}
@@ -193,6 +194,9 @@ func (ch *Changer) propose(
 		if entry, err = r.prepared(ctx, entry, o); err != nil {
 			return Change{}, err
 		}
+		if entry, err = ch.stage(ctx, entry); err != nil {
+			return Change{}, err
+		}
 		rev, err := ch.Store.Propose(ctx, entry)
 		if err != nil {
 			return Change{}, err
@@ -202,7 +206,7 @@ func (ch *Changer) propose(
 		done.Warnings = append(done.Warnings, checked.Warnings...)
 		return done, nil
 	}
-	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
+	if err := checkEncoding(entry); err != nil {
 		return Change{}, err
 	}
 	after, err := checked.Trial()
@@ -218,6 +222,13 @@ func (ch *Changer) propose(
 	return done, nil
 }
 
+// checkEncoding returns why the log would not take an entry, which may be too large.
+func checkEncoding(e fleet.Entry) error {
+	_, e = nodesecrets.Split(e)
+	_, err := fleet.EncodeEntry(e, fleet.Format)
+	return err
+}
+
 // prepared calls o.Prepare and o.StoreContents, unless the state refuses the entry. It returns the entry with the
 // controllers that hold the contents.
 func (r *Request) prepared(ctx context.Context, entry fleet.Entry, o EditOptions) (fleet.Entry, error) {
@@ -225,7 +236,7 @@ func (r *Request) prepared(ctx context.Context, entry fleet.Entry, o EditOptions
 	if !isEdit || o.StoreContents == nil && o.Prepare == nil {
 		return entry, nil
 	}
-	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
+	if err := checkEncoding(entry); err != nil {
 		return entry, err
 	}
 	trial := entry

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/config/accounts"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -74,7 +75,7 @@ var (
 		doc:   "Delete a secret file."}
 )
 
-// A SecretHandler serves the previous contents of secret files. The controller answers the other routes of secrets.
+// A SecretHandler serves the routes of secrets that need no key. The controller answers the others.
 type SecretHandler struct {
 	Changer *Changer
 }
@@ -85,6 +86,8 @@ func (h SecretHandler) Routes() []Route {
 		ListPreviousSecrets.Bind(h.listPreviousSecrets),
 		restoreSecret.Bind(h.restoreSecret),
 		forgetSecret.Bind(h.forgetSecret),
+		ListNodeSecrets.Bind(h.listNodeSecrets),
+		ChangeNodeSecret.Bind(h.changeNodeSecret),
 	}
 }
 
@@ -140,6 +143,9 @@ func (ch *Changer) SetSecretFile(
 // DeleteSecretFile deletes a secret file.
 func (ch *Changer) DeleteSecretFile(ctx context.Context, r *Request, path string) (Change, error) {
 	r.readNewest(ctx)
+	if _, shared := r.State.SecretFile(path); !shared && nodesecrets.Exists(r.State, path) {
+		return ch.changeNodeSecret(ctx, r, fleet.SecretDelete, path, nil)
+	}
 	return ch.replaceSecret(ctx, r, path, func(keep bool) fleet.Command {
 		return fleet.DeleteSecretFile{Path: path, KeepPrevious: keep}
 	})
@@ -180,6 +186,9 @@ func previousSecret(state fleet.State, path string) (fleet.PreviousSecret, error
 }
 
 func (h SecretHandler) restoreSecret(ctx context.Context, r *Request, _ None) (Change, error) {
+	if r.readNewest(ctx); keepsOnlyNodeSecrets(r.State, r.PathParam()) {
+		return h.Changer.changeNodeSecret(ctx, r, fleet.SecretRestore, r.PathParam(), nil)
+	}
 	return h.Changer.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		p, err := previousSecret(state, r.PathParam())
 		return restoring(p), nil, err
@@ -187,7 +196,9 @@ func (h SecretHandler) restoreSecret(ctx context.Context, r *Request, _ None) (C
 }
 
 func (h SecretHandler) forgetSecret(ctx context.Context, r *Request, _ None) (Change, error) {
-	r.readNewest(ctx)
+	if r.readNewest(ctx); keepsOnlyNodeSecrets(r.State, r.PathParam()) {
+		return h.Changer.changeNodeSecret(ctx, r, fleet.SecretForget, r.PathParam(), nil)
+	}
 	if _, repeated := r.State.Outcome(r.ID); !repeated {
 		if _, err := previousSecret(r.State, r.PathParam()); err != nil {
 			return Change{}, err
@@ -195,7 +206,17 @@ func (h SecretHandler) forgetSecret(ctx context.Context, r *Request, _ None) (Ch
 	}
 	done, err := h.Changer.Change(ctx, r, fleet.ForgetSecret{Path: r.PathParam()})
 	done.Changed = []Difference{{Kind: "previous secret", Name: r.PathParam(), Action: "delete"}}
+	if _, none := nodesecrets.Plan(r.State, fleet.SecretForget, r.PathParam(), nil); none == nil {
+		done.Warnings = append(done.Warnings, "this concerns the shared secret; to forget the previous contents of "+
+			"nodes too, repeat the command")
+	}
 	return done, err
+}
+
+// keepsOnlyNodeSecrets reports whether nodes have secrets with a path, and no shared one has a previous content.
+func keepsOnlyNodeSecrets(state fleet.State, path string) bool {
+	_, shared := state.PreviousSecret(path)
+	return !shared && nodesecrets.Exists(state, path)
 }
 
 // keptSecrets returns the secret files among the differences whose previous content the last change of a state kept.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/revert"
@@ -45,7 +46,7 @@ func (h ConfigHandler) revert(ctx context.Context, r *Request, body RevertReques
 	o.Undo.Reverts = body.Revision
 	done, err := h.undo(ctx, r, o, func(state fleet.State) (edit fleet.Edit, err error) {
 		edit, warnings, err = revert.Plan(state, body.Revision)
-		return edit, err
+		return nodesecrets.Recover(state, edit, body.Revision-1, false), err
 	})
 	done.Warnings = append(done.Warnings, warnings...)
 	return done, err
@@ -58,7 +59,7 @@ func (h ConfigHandler) rollback(ctx context.Context, r *Request, body RollbackRe
 	done, err := h.undo(ctx, r, o, func(state fleet.State) (fleet.Edit, error) {
 		edit, err := state.Rollback(body.Revision)
 		edit.Secrets, _ = rollbackSecrets(state, body)
-		return edit, err
+		return nodesecrets.Recover(state, edit, body.Revision, true), err
 	})
 	for _, promoted := range r.State.PromotedSince(body.Revision) {
 		done.Warnings = append(done.Warnings, fmt.Sprintf("image %s stays as it is: at revision %d the current version "+
@@ -66,7 +67,7 @@ func (h ConfigHandler) rollback(ctx context.Context, r *Request, body RollbackRe
 	}
 	_, warnings := rollbackSecrets(r.State, body)
 	done.Warnings = slices.Concat(done.Warnings, warnings, rollbackDisksWarning(r.State, body.Revision),
-		rollbackTPMWarnings(r.State, body.Revision))
+		rollbackTPMWarnings(r.State, body.Revision), nodesecrets.RollbackWarnings(r.State, body.Revision))
 	return done, err
 }
 

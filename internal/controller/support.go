@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/monitor/redact"
 	"github.com/samara-hpc/samara/internal/monitor/runtimeprofile"
+	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
 
 const (
@@ -170,6 +171,20 @@ func (s *services) sealedSecrets(state fleet.State) (secrets [][]byte, err error
 			return nil, fmt.Errorf("secret file %s: %w", f.Path, err)
 		}
 		secrets = append(secrets, content)
+	}
+	for n := range state.AllNodeSecrets() {
+		for _, f := range n.Files {
+			for _, sealed := range [...]fleet.SealedContent{f.Present, f.Previous} {
+				if sealed.Size == 0 {
+					continue
+				}
+				content, err := nodefiles.SealKey(key).Unseal(f.Path, sealed)
+				if err != nil {
+					return nil, fmt.Errorf("node %s: %w", n.Node, err)
+				}
+				secrets = append(secrets, content)
+			}
+		}
 	}
 	for w := range state.Webhooks() {
 		to, err := s.notifier.Unseal(w)

@@ -27,6 +27,7 @@ type Difference struct {
 	Fields []Field `json:"fields,omitempty"`
 
 	Files []FileDifference `json:"files,omitempty"` // of an overlay: the contents that differ; not in a watch
+	Nodes string           `json:"nodes,omitempty"` // of a secret that is not shared: its nodes, such as n[1-9]
 }
 
 // A FileDifference is how the content of a file of an overlay differs.

@@ -21,7 +21,7 @@ const maxSeparate = 4
 func Group(changed []Difference) []Difference {
 	own := map[string]bool{} // fields of which each node has its own
 	shape := func(d Difference, exact bool) string {
-		key := d.Kind + "\x00" + d.Action
+		key := d.Kind + "\x00" + d.Action + "\x00" + d.Nodes
 		if len(d.Files) > 0 {
 			key += "\x00" + d.Name
 		}

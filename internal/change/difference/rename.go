@@ -64,8 +64,8 @@ func renamesIn(record fleet.Record) []Rename {
 	return all
 }
 
-// FollowRenames returns an edit that also takes the holds, maintenances and silences of the nodes that it renames
-// along. The edit is unchanged if they have none, so that such a rename does not raise the cluster's format.
+// FollowRenames returns an edit that also takes the holds, maintenances, silences and secrets of the nodes that it
+// renames along. The edit is unchanged if they have none, so that such a rename does not raise the cluster's format.
 func FollowRenames(s fleet.State, e fleet.Edit, now time.Time) fleet.Edit {
 	silenced := map[string]bool{}
 	for _, one := range s.Silences(now) {
@@ -73,7 +73,9 @@ func FollowRenames(s fleet.State, e fleet.Edit, now time.Time) fleet.Edit {
 			silenced[name] = true
 		}
 	}
-	follows := func(name string) bool { return silenced[name] || s.HeldAt(name) != 0 || s.InMaintenance(name) }
+	follows := func(name string) bool {
+		return silenced[name] || s.HeldAt(name) != 0 || s.InMaintenance(name) || len(s.NodeSecrets(name).Files) > 0
+	}
 	refs := e.Refs()
 	if len(e.Renames) > 0 || !slices.ContainsFunc(refs, func(r fleet.Ref) bool { return follows(r.Name) }) {
 		return e

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
@@ -78,6 +79,10 @@ func warnOfMaintenances(_ context.Context, c rules.Change) ([]string, error) {
 		return nil, nil
 	}
 	return []string{fleet.FoldNames(ended) + ": this ends their maintenance, and a rollback does not bring that back"}, nil
+}
+
+func warnOfNodeSecrets(_ context.Context, c rules.Change) ([]string, error) {
+	return nodesecrets.EditWarnings(c.Before, c.After, c.Edit), nil
 }
 
 // warnOfRevoked names the nodes that get the machine of a deleted node which ran. Its certificate stays revoked.

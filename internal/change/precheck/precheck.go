@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/rules"
@@ -78,14 +79,21 @@ func (c Checker) checks(e fleet.Entry) []check {
 		ifNodesChange(warnOfRollouts),
 		c.checkRunning,
 		warnOfMaintenances,
+		warnOfNodeSecrets,
 		ifNodesChange(c.warnOfRevoked),
 		ifNodesChange(c.checkMoves),
 		ifNodesChange(c.warnOfModules),
 		c.proveFiles,
 	}
 	switch command := e.Command.(type) {
-	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+	case fleet.Edit, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
 		return configuration
+	case fleet.SetSecretFile:
+		return append([]check{func(_ context.Context, change rules.Change) ([]string, error) {
+			return nodesecrets.CheckShared(change.Before, command.File.Path)
+		}}, configuration...)
+	case fleet.SetNodeSecrets, fleet.ChangeNodeSecret:
+		return []check{c.proveFiles}
 	case fleet.HoldNodes:
 		return []check{func(ctx context.Context, change rules.Change) ([]string, error) {
 			change.Nodes = command.Names
@@ -145,7 +153,7 @@ func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (R
 }
 
 // prepare bounds the size of an edit, and completes it so that the name of no node moves to another address. It
-// lets holds and silences follow renamed nodes, and drops the zeros that override nothing.
+// lets holds, silences and secrets follow renamed nodes, and drops the zeros that override nothing.
 func (c Checker) prepare(state fleet.State, e fleet.Entry) (_ fleet.Entry, warnings []string, err error) {
 	edit, ok := e.Command.(fleet.Edit)
 	if !ok {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -26,7 +27,7 @@ func NewChange(s fleet.State, e fleet.Entry) (Change, error) {
 	}
 	c := Change{Before: s, After: after}
 	c.Edit, _ = e.Command.(fleet.Edit)
-	c.Nodes = c.touched()
+	c.Nodes = c.touched(nodesecrets.Owners(e.Command))
 	return c, nil
 }
 
@@ -57,7 +58,7 @@ func (c Change) changes(ref fleet.Ref) bool {
 	return true // it is deleted
 }
 
-func (c Change) touched() []string {
+func (c Change) touched(ownersOfSecrets map[string][]string) []string {
 	every := c.Before.OverlayVersion() != c.After.OverlayVersion() ||
 		c.Before.DisksEnabled() != c.After.DisksEnabled() ||
 		!maps.Equal(secretRevisions(c.Before), secretRevisions(c.After))
@@ -76,6 +77,9 @@ func (c Change) touched() []string {
 	})
 	nodes = append(nodes, c.After.NodesUsing(changed[fleet.ObjectProfile]...)...)
 	nodes = append(nodes, overlay.NodesUsing(c.After, changed[fleet.ObjectOverlay])...)
+	for _, owners := range ownersOfSecrets {
+		nodes = append(nodes, owners...)
+	}
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
 }

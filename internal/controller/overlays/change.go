@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
@@ -97,6 +98,13 @@ type fileContents = map[fleet.Digest][]byte
 func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
 	files, contents, err := hashContents(r.State, all)
 	if err != nil {
+		return api.Change{}, err
+	}
+	key, err := o.SealKey()
+	if err != nil {
+		return api.Change{}, err
+	}
+	if all.Edit.NodeSecrets, err = r.SealNodeSecrets(ctx, nodefiles.SealKey(key), all.NodeSecrets...); err != nil {
 		return api.Change{}, err
 	}
 	upload := o.Manager.NewUpload(contents)
@@ -239,6 +247,14 @@ func (o editor) setSecret(ctx context.Context, r *api.Request, c api.SecretConte
 	}
 	f := fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}
 	return o.changer.SetSecretFile(ctx, r, f, c.Content, unseal)
+}
+
+func (o editor) setNodeSecrets(ctx context.Context, r *api.Request, c api.NodeSecretContents) (api.Change, error) {
+	key, err := o.SealKey()
+	if err != nil {
+		return api.Change{}, err
+	}
+	return o.changer.SetNodeSecrets(ctx, r, c, nodefiles.SealKey(key))
 }
 
 func (o editor) deleteSecret(ctx context.Context, r *api.Request, _ api.None) (api.Change, error) {

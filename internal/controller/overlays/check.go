@@ -29,8 +29,8 @@ type overlayChecker struct {
 
 // A survey is the result of a check of all nodes.
 type survey struct {
-	site     *overlay.Site
-	absent   int // contents of overlays that the controller lacked
+	change   fleet.Revision // the last one that it includes; 0 if it could not be made
+	absent   int            // contents of overlays that the controller lacked
 	at       time.Time
 	findings []overlay.Finding
 }
@@ -51,14 +51,16 @@ func (c *overlayChecker) run(ctx context.Context) {
 		}
 		result := survey{absent: c.absentContents()}
 		var failures []*overlay.Failure
+		change := c.State().LastChange()
 		site, err := c.Current()
 		if err == nil {
+			result.change = change
 			failures, err = c.checker.CheckAll(ctx, site, func(int, int) {})
 		}
 		if err != nil {
 			failures = []*overlay.Failure{{Reason: "the files of nodes cannot be checked: " + err.Error(), Unavailable: true}}
 		}
-		result.site, result.findings, result.at = site, overlay.Findings(failures), time.Now()
+		result.findings, result.at = overlay.Findings(failures), time.Now()
 		c.mu.Lock()
 		close(c.ended)
 		c.last, c.ended = result, nil
@@ -68,8 +70,8 @@ func (c *overlayChecker) run(ctx context.Context) {
 
 // Findings implements precheck.FileChecker. A cluster whose status nobody asks for is not surveyed.
 func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Finding, current bool) {
-	site, err := c.Current()
-	if err != nil {
+	change := c.State().LastChange()
+	if _, err := c.Current(); err != nil {
 		return nil, true // there is no cluster yet, or no key: the status has that
 	}
 	absent := c.absentContents()
@@ -77,7 +79,7 @@ func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Findi
 		c.mu.Lock()
 		last := c.last
 		unavailable := slices.ContainsFunc(last.findings, func(f overlay.Finding) bool { return f.Unavailable })
-		current = last.site != nil && last.site.State.LastChange() >= site.State.LastChange() && last.absent == absent
+		current = last.change != 0 && last.change >= change && last.absent == absent
 		if current && (!unavailable || asked.Sub(last.at) < surveyRetry) {
 			c.mu.Unlock()
 			return last.findings, true

@@ -91,6 +91,7 @@ func (o *Service) Handler(changer *api.Changer) api.RouteList {
 		api.ListSecrets.Bind(o.secrets),
 		api.SetSecret.Bind(edit.setSecret),
 		api.DeleteSecret.Bind(edit.deleteSecret),
+		api.SetNodeSecrets.Bind(edit.setNodeSecrets),
 		api.AgentFiles.Bind(o.agentFiles),
 		api.CheckOverlays.Bind(o.checker.checkAll),
 	)

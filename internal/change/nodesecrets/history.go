@@ -1,0 +1,75 @@
+package nodesecrets
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+)
+
+// Recover returns an edit that also gives the nodes which it puts the secrets that they had at a revision, and have
+// lost by a deletion. With others, it also puts nodes that were added again without them. An edit that recovers nothing
+// stays as it is, and so raises no format.
+func Recover(s fleet.State, edit fleet.Edit, rev fleet.Revision, others bool) fleet.Edit {
+	named := map[fleet.Ref]bool{}
+	for _, r := range edit.Refs() {
+		named[r] = true
+	}
+	for n := range s.AllNodeSecrets() {
+		owner := fleet.Ref{Kind: fleet.ObjectNode, Name: n.OwnerAt(rev)}
+		if owner.Name == "" {
+			continue
+		}
+		if o, exists := s.Object(owner); others && exists && n.Deleted != 0 && !named[owner] {
+			edit.Puts, named[owner] = append(slices.Clip(edit.Puts), o), true
+		}
+		if named[owner] { // the edit itself may delete the node that has them now
+			edit.NodeSecretsOf = rev
+		}
+	}
+	return edit
+}
+
+// EditWarnings names the nodes with secrets that an edit has deleted or renamed between two states.
+func EditWarnings(before, after fleet.State, edit fleet.Edit) (warnings []string) {
+	if len(edit.Deletes)+len(edit.Renames) == 0 {
+		return nil
+	}
+	var deleted, renamed []string
+	for n := range after.AllNodeSecrets() {
+		if owner := n.OwnerAt(before.Revision()); owner != "" && n.Deleted != 0 {
+			deleted = append(deleted, owner)
+		} else if owner != "" {
+			renamed = append(renamed, n.Node)
+		}
+	}
+	if len(deleted) > 0 {
+		warnings = append(warnings, fleet.NodeRange(deleted)+": their own secrets go with them; a rollback or a revert "+
+			"brings those back, but a new node of the same name does not get them")
+	}
+	if len(renamed) > 0 {
+		warnings = append(warnings, fleet.NodeRange(renamed)+": their own secrets follow the rename; replace those that "+
+			"are made for one name, such as a keytab, with samara secret set PATH FILE --nodes NODE")
+	}
+	return warnings
+}
+
+// RollbackWarnings names the secrets of nodes that were changed after a revision, since no rollback undoes that.
+func RollbackWarnings(s fleet.State, rev fleet.Revision) (warnings []string) {
+	changed := map[string][]string{}
+	for n := range s.AllNodeSecrets() {
+		for _, f := range n.Files {
+			if n.Deleted == 0 && f.Revision > rev && f.Previous.Size > 0 {
+				changed[f.Path] = append(changed[f.Path], n.Node)
+			}
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(changed)) {
+		warnings = append(warnings, fmt.Sprintf("secret %s of %s was changed after revision %d and stays so; for its "+
+			"previous content: samara secret restore %s --nodes NODES", path, fleet.NodeRange(changed[path]), rev,
+			phrase.ShellWord(path)))
+	}
+	return warnings
+}

@@ -1,0 +1,165 @@
+// Package nodesecrets has the rules for the secrets that each node has for itself: which nodes a command is about, how
+// many contents get through the log, and what a rename, a deletion or a rollback means for them.
+package nodesecrets
+
+import (
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// maxPiece bounds the sealed contents, names and paths in one entry. With base64 and JSON, the entry then stays below
+// fleet.MaxEntry even without compression. The largest secret fits.
+const maxPiece = 320 << 10
+
+// contentsOf returns the contents that a command sets.
+func contentsOf(c fleet.Command) []fleet.NewNodeSecret {
+	if edit, ok := c.(fleet.Edit); ok && edit.NodeSecrets != nil {
+		c = *edit.NodeSecrets
+	}
+	set, _ := c.(fleet.SetNodeSecrets)
+	return set.Secrets
+}
+
+// Split returns the entries that must be committed before e, in order, and e with their upload in the place of its
+// contents. If the contents fit into one entry, or e has none, it returns e alone.
+func Split(e fleet.Entry) (pieces []fleet.Entry, last fleet.Entry) {
+	var staged []fleet.StageNodeSecrets
+	upload, room := rand.Text(), 0
+	for _, one := range contentsOf(e.Command) {
+		const fieldNames = 64
+		size := len(one.Content.Sealed) + len(one.Node) + len(one.Path) + fieldNames
+		if room -= size; room < 0 {
+			staged, room = append(staged, fleet.StageNodeSecrets{Upload: upload, Piece: len(staged)}), maxPiece-size
+		}
+		piece := &staged[len(staged)-1]
+		piece.Secrets = append(piece.Secrets, one)
+	}
+	if len(staged) < 2 {
+		return nil, e
+	}
+	for _, c := range staged {
+		id := fmt.Sprintf("%s-%d", upload, c.Piece)
+		pieces = append(pieces, fleet.Entry{Command: c, ID: id, At: e.At, Author: e.Author})
+	}
+	set := fleet.SetNodeSecrets{Upload: upload, Pieces: len(pieces)}
+	if edit, ok := e.Command.(fleet.Edit); ok {
+		edit.NodeSecrets = &set
+		e.Command = edit
+	} else {
+		e.Command = set
+	}
+	return pieces, e
+}
+
+// Owners returns the nodes to which a command gives other contents, by path.
+func Owners(c fleet.Command) map[string][]string {
+	owners := map[string][]string{}
+	if change, ok := c.(fleet.ChangeNodeSecret); ok && change.Action != fleet.SecretForget {
+		owners[change.Path] = change.Nodes
+	}
+	for _, one := range contentsOf(c) {
+		owners[one.Path] = append(owners[one.Path], one.Node)
+	}
+	return owners
+}
+
+// Has reports whether a node has a secret with a path that is not deleted.
+func Has(s fleet.State, node, path string) bool {
+	f, _ := s.NodeSecrets(node).File(path)
+	return f.Present.Size > 0
+}
+
+// Plan returns the command that applies an action to those of some nodes that have a content for it. nil stands for
+// all nodes: SecretRestore then undoes only the last change, and SecretForget includes deleted nodes.
+func Plan(s fleet.State, action fleet.SecretAction, path string, nodes []string) (fleet.ChangeNodeSecret, error) {
+	c := fleet.ChangeNodeSecret{Action: action, Path: path}
+	var last fleet.Revision
+	revisions := map[string]fleet.Revision{}
+	consider := func(n fleet.NodeSecrets) {
+		switch f, has := n.File(path); {
+		case n.Deleted != 0:
+			c.Leftovers = c.Leftovers || has && action == fleet.SecretForget
+		case action.AppliesTo(f):
+			revisions[n.Node] = f.Revision
+			fallthrough
+		default:
+			last = max(last, f.Revision)
+		}
+	}
+	for _, name := range nodes {
+		consider(s.NodeSecrets(name))
+	}
+	of := fleet.NodeRange(nodes)
+	if nodes == nil {
+		for n := range s.AllNodeSecrets() {
+			consider(n)
+		}
+		if of = "any node"; action == fleet.SecretRestore {
+			of = fmt.Sprintf("the nodes that revision %d has changed", last)
+			maps.DeleteFunc(revisions, func(_ string, rev fleet.Revision) bool { return rev != last })
+		}
+	}
+	if c.Nodes = slices.Sorted(maps.Keys(revisions)); len(c.Nodes) == 0 && !c.Leftovers {
+		return c, fmt.Errorf("secret %.100q of %s: content to %s: %w; samara secret list --nodes NODES shows what "+
+			"nodes have", path, of, action, fleet.ErrNotFound)
+	}
+	c.Leftovers = nodes == nil && action == fleet.SecretForget
+	return c, nil
+}
+
+// Exists reports whether the state has any content of a path, be it a previous one or that of a deleted node.
+func Exists(s fleet.State, path string) bool {
+	for n := range s.AllNodeSecrets() {
+		if _, has := n.File(path); has {
+			return true
+		}
+	}
+	return false
+}
+
+// LackingWarnings names the nodes that lack a secret with a path, if those in given get one.
+func LackingWarnings(s fleet.State, path string, given map[string][]byte) []string {
+	var lacking []string
+	for n := range s.ResolveAll() {
+		if given[n.Name] == nil && !Has(s, n.Name, path) && !n.BootsLocally() {
+			lacking = append(lacking, n.Name)
+		}
+	}
+	if len(lacking) == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("%s: no secret %s of their own", fleet.NodeRange(lacking), path)
+	if _, shared := s.SecretFile(path); shared {
+		text += ", so their templates get the shared one"
+	}
+	return []string{fmt.Sprintf("%s; add it with samara secret set %s FILE --nodes NODE", text, phrase.ShellWord(path))}
+}
+
+// CheckShared refuses a new shared secret with a path at which nodes have their own: it is most likely the file of one
+// node, which all nodes without one would get. If the shared one exists, it warns that those nodes do not get it.
+func CheckShared(s fleet.State, path string) (warnings []string, err error) {
+	var owners []string
+	stored := ""
+	for n := range s.AllNodeSecrets() {
+		for _, f := range n.Files {
+			if n.Deleted == 0 && f.Present.Size > 0 && (f.Path == path || overlay.SecretPathOn(n.Node, f.Path) == path) {
+				owners, stored = append(owners, n.Node), f.Path
+			}
+		}
+	}
+	if len(owners) == 0 {
+		return nil, nil
+	}
+	text := fmt.Sprintf("%s: it is a secret of each node; to set that of a node: samara secret set %s FILE --nodes NODE",
+		fleet.NodeRange(owners), phrase.ShellWord(stored))
+	if _, shared := s.SecretFile(path); shared {
+		return []string{"the shared secret " + path + " does not reach " + text}, nil
+	}
+	return nil, fmt.Errorf("%w shared secret %s for %s", fleet.ErrInvalid, path, text)
+}
