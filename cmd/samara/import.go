@@ -101,7 +101,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 			return err
 		}
 	}
-	if err := i.call(cmd.Context(), i.storeSecrets); err != nil {
+	if err := i.storeSecrets(cmd.Context()); err != nil {
 		return err
 	}
 	i.options.If = append(i.options.If, fleet.Condition{Revision: plan.Revision}) // the change is the one that was confirmed
@@ -149,7 +149,7 @@ func (i *importer) importSiteImage(cmd *cobra.Command, image migrate.Image) (v f
 	return i.importTree(cmd, tree, image.Name, i.options.Message, api.ImageSource{Name: image.Path}, progress)
 }
 
-// change makes the edit without images that the cluster does not have, and with the overlays.
+// change makes the edit without images that the cluster does not have, and with the overlays and the secrets of nodes.
 func (i *importer) change(
 	ctx context.Context, c *api.Client, missing []string, o api.ChangeOptions,
 ) (api.Change, error) {
@@ -160,10 +160,10 @@ func (i *importer) change(
 	edit := importplan.WithoutImages(i.Edit, missing)
 	o.If = slices.Concat(o.If, i.If)
 	o.Overwrite = []string{ownership.All} // an import starts from the present nodes
-	if len(i.Overlays) == 0 {
+	all := api.OverlaysChange{Edit: edit, Overlays: map[string]api.OverlayChange{}, NodeSecrets: i.NodeSecrets()}
+	if len(i.Overlays)+len(all.NodeSecrets) == 0 {
 		return editFromFiles(ctx, c, edit, o, where)
 	}
-	all := api.OverlaysChange{Edit: edit, Overlays: map[string]api.OverlayChange{}}
 	for _, one := range i.Overlays {
 		all.Overlays[one.Name] = one.Change
 	}
@@ -220,14 +220,14 @@ func withBlankLine(text string) string {
 	return text + "\n"
 }
 
-// storeSecrets stores the files that templates include.
-func (i *importer) storeSecrets(ctx context.Context, c *api.Client) error {
+// storeSecrets stores the shared files that templates include. Each has its own timeout.
+func (i *importer) storeSecrets(ctx context.Context) error {
 	for _, s := range i.Secrets {
 		content, err := os.ReadFile(s.File)
 		var done api.Change
 		if err == nil {
 			secret := api.SecretContent{Path: s.Path, Content: content}
-			done, err = api.SetSecret.Send(ctx, c, secret, api.ChangeOptions{Message: i.options.Message})
+			done, err = send(ctx, i.app, api.SetSecret, secret, api.ChangeOptions{Message: i.options.Message})
 		}
 		if err != nil {
 			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)

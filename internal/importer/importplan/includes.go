@@ -31,6 +31,7 @@ type Secret struct {
 type include struct {
 	template string
 	overlay.Include
+	node string // see overlay.Read
 }
 
 // traceTemplates renders the templates of the site for its nodes in a state. It returns the files that they include,
@@ -50,7 +51,7 @@ func (p *Plan) traceTemplates(site *warewulf.Site, state fleet.State, overlays [
 				if found.Path == "" {
 					computes[f.Path] = found.Line
 				} else {
-					includes = append(includes, include{root + f.Path, found})
+					includes = append(includes, include{template: root + f.Path, Include: found})
 				}
 			}
 			for _, changed := range changedValues {
@@ -68,7 +69,7 @@ func (p *Plan) traceTemplates(site *warewulf.Site, state fleet.State, overlays [
 			switch r.Kind {
 			case overlay.ReadFile:
 				found := overlay.Include{Path: r.Path, Line: computes[r.Template]}
-				includes = append(includes, include{root + r.Template, found})
+				includes = append(includes, include{root + r.Template, found, r.Node})
 				content, err := readSecretFile(site.IncludedFile(r.Path))
 				return content, err == nil
 			case overlay.ReadLink:
@@ -132,7 +133,7 @@ func (p *Plan) shippedIncludes(site *warewulf.Site) (all []include) {
 			}
 			for _, found := range overlay.Includes(string(content)) {
 				if found.Path != "" {
-					all = append(all, include{"overlay " + name, found})
+					all = append(all, include{template: "overlay " + name, Include: found})
 				}
 			}
 		}
@@ -181,8 +182,13 @@ func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.S
 	for _, s := range secrets {
 		seen[s.Path] = !overwrite
 	}
+	if all, err = p.takeOwnFiles(ctx, c, all, seen, overwrite); err != nil {
+		return err
+	}
+	total := len(secrets)
 	for _, f := range all {
-		if seen[f.Path] {
+		skip, exists := seen[f.Path]
+		if skip {
 			continue
 		}
 		seen[f.Path] = true
@@ -191,17 +197,34 @@ func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.S
 		case edited[fleet.Ref{Kind: fleet.ObjectSecret, Name: f.Path}][""]:
 			p.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" was deleted")
 		case err == nil:
-			p.Secrets = append(p.Secrets, Secret{f.Path, from})
-		case errors.Is(err, errTooLarge):
-			p.note(migrate.NotTaken, f.template, f.Line, fmt.Sprintf("it includes %s: %v; "+
-				"put that file into the image or an overlay", f.Path, err))
-		case site.IsPartial() || !errors.Is(err, fs.ErrNotExist): // else the template gets an empty text there, too
-			p.note(migrate.NotTaken, f.template, f.Line,
-				fmt.Sprintf("it includes %s: %v; with a copy: samara secret set %s FILE",
-					f.Path, err, phrase.ShellPath(f.Path)))
+			if p.Secrets = append(p.Secrets, Secret{f.Path, from}); !exists {
+				total++
+			}
+			if total > fleet.MaxSecretFiles {
+				return fmt.Errorf("%s: with %s, the cluster would have more than %d shared secrets, so nothing was "+
+					"changed; a file becomes the secret of one node only if no other includes it and its path has "+
+					"the node's name, so name such files by .Id", f.template, f.Path, fleet.MaxSecretFiles)
+			}
+			if err := fleet.CheckFilePath(f.Path); err != nil {
+				return fmt.Errorf("%s: it includes a file with an %w", f.template, err)
+			}
+		default:
+			p.noteUnread(f, err, f.Path, "")
 		}
 	}
 	return nil
+}
+
+// noteUnread notes why an included file does not become the secret with a path. flags end the command that stores it.
+func (p *Plan) noteUnread(f include, err error, path, flags string) {
+	switch {
+	case errors.Is(err, errTooLarge):
+		p.note(migrate.NotTaken, f.template, f.Line, fmt.Sprintf("it includes %s: %v; "+
+			"put that file into the image or an overlay", f.Path, err))
+	case p.warewulf.IsPartial() || !errors.Is(err, fs.ErrNotExist): // else the template gets an empty text there, too
+		p.note(migrate.NotTaken, f.template, f.Line, fmt.Sprintf("it includes %s: %v; "+
+			"with a copy: samara secret set %s FILE%s", f.Path, err, phrase.ShellPath(path), flags))
+	}
 }
 
 var errTooLarge = errors.New("too large")

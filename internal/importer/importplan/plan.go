@@ -33,6 +33,7 @@ type Plan struct {
 
 	siteImages []migrate.Image // all that the site has
 	warewulf   *warewulf.Site  // nil for other systems
+	ownFiles   []ownFile
 }
 
 // AbsentImages returns the images that objects of the edit use, and that the cluster does not have before the import.

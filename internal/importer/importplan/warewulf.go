@@ -28,7 +28,7 @@ func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.S
 		return err
 	}
 	now := p.Target
-	p.warewulf = site
+	p.warewulf, p.ownFiles = site, nil
 	p.AddImages(site.Images, withImages)
 	var findings []migrate.Finding
 	var includes []include
@@ -148,10 +148,13 @@ func (p *Plan) SiteAfter(ctx context.Context, c *api.Client) (*overlay.Site, err
 	if s.State, err = p.draft(overlays); err != nil {
 		return nil, err
 	}
-	if p.warewulf != nil { // other systems have no templates
-		s.Secrets, err = p.secretsAfter(ctx, c)
+	if p.warewulf == nil { // other systems have no templates
+		return s, nil
 	}
-	return s, err
+	if s.Secrets, err = p.secretsAfter(ctx, c); err != nil {
+		return nil, err
+	}
+	return s, p.addOwnSecrets(ctx, c, s)
 }
 
 // imageFile returns a file of an image of the site, unless the site excludes it.
@@ -218,6 +221,9 @@ func (p *Plan) overlaysAfter(ctx context.Context, c *api.Client) ([]fleet.Overla
 	return slices.Collect(maps.Values(all)), contents, nil
 }
 
+// unknownSecret stands for the content of a secret that is not the file on the Warewulf server.
+const unknownSecret = "# a secret of the cluster\n"
+
 // secretsAfter returns the secret files that the cluster has after the import. No controller hands one out, but a dry
 // run tells whether it is the file on the Warewulf server. Any other gets a content that makes its readers differ.
 func (p *Plan) secretsAfter(ctx context.Context, c *api.Client) (map[string][]byte, error) {
@@ -227,7 +233,7 @@ func (p *Plan) secretsAfter(ctx context.Context, c *api.Client) (map[string][]by
 	}
 	all := map[string][]byte{}
 	for _, s := range present {
-		all[s.Path] = []byte("# a secret of the cluster\n")
+		all[s.Path] = []byte(unknownSecret)
 		content, err := readSecretFile(p.warewulf.IncludedFile(s.Path))
 		if err != nil {
 			continue

@@ -17,6 +17,7 @@ import (
 type contents struct {
 	site    *overlay.Site
 	secrets []string            // passwords of BMCs, and the lines of secret files
+	own     []string            // lines of the secrets of the node that is compared
 	last    map[string]compared // by path; most files are the same for all nodes
 
 	lastLost map[string]compared // the same for lost
@@ -38,16 +39,31 @@ func newContents(site *overlay.Site) *contents {
 			c.secrets = append(c.secrets, string(n.BMC.Password))
 		}
 	}
-	for _, secret := range site.Secrets {
-		for line := range strings.Lines(string(secret)) {
-			if line = strings.TrimSpace(line); len(line) >= minSecretLine {
-				c.secrets = append(c.secrets, line)
-			}
-		}
-	}
+	c.secrets = append(c.secrets, secretLines(site.Secrets)...)
 	slices.Sort(c.secrets)
 	c.secrets = slices.Compact(c.secrets)
 	return c
+}
+
+func secretLines(secrets map[string][]byte) (lines []string) {
+	for _, secret := range secrets {
+		for line := range strings.Lines(string(secret)) {
+			if line = strings.TrimSpace(line); len(line) >= minSecretLine {
+				lines = append(lines, line)
+			}
+		}
+	}
+	return lines
+}
+
+// setNode sets the node whose files are compared next.
+func (c *contents) setNode(name string) error {
+	if len(c.site.OwnPaths) == 0 {
+		return nil
+	}
+	own, err := c.site.OwnSecrets(name)
+	c.own = secretLines(own)
+	return err
 }
 
 // compare returns the difference of two files whose digests differ. words are those of the node.
@@ -82,7 +98,8 @@ func (c *contents) compare(was, is fleet.NodeFile, words *strings.Replacer) grou
 // hasSecret reports whether a content has a password or a line of a secret file. Only Samara's templates tell what they
 // have read, and the file in Warewulf may be of another template.
 func (c *contents) hasSecret(content []byte) bool {
-	return slices.ContainsFunc(c.secrets, func(secret string) bool { return bytes.Contains(content, []byte(secret)) })
+	has := func(secret string) bool { return bytes.Contains(content, []byte(secret)) }
+	return slices.ContainsFunc(c.secrets, has) || slices.ContainsFunc(c.own, has)
 }
 
 // What templates get as .BuildTime, the line in which Warewulf's usual header has .BuildHost, and .BuildSource, which

@@ -202,6 +202,9 @@ func (c *comparer) compareNode(b warewulf.BuiltNode) error {
 	if err != nil {
 		return err
 	}
+	if err := c.contents.setNode(n.Name); err != nil {
+		return err
+	}
 	names := overlay.Names(n)
 	own := slices.DeleteFunc(slices.Clone(c.old.Overlays), func(o warewulf.Overlay) bool {
 		return !slices.Contains(names, o.Name)
