@@ -1,11 +1,12 @@
 // Command bench-config measures the configuration of a large cluster on this machine: a controller with its log on a disk,
 // and the command line that asks it, as people use it. What the figures are held against is the reading of the same
 // configuration with a general decoder of YAML: what a program whose state is a YAML file does at every start.
-// It also measures how the processor time of each command grows from 10,000 to 50,000 nodes.
+// It also measures how the processor time of each command grows from 10,000 to 50,000 nodes, and what a secret
+// for each node costs.
 //
 // It needs root's rights, for the network namespace that the controller serves in.
 //
-//	bench-config -samara bin/samara -out out [-only-changes]
+//	bench-config -samara bin/samara -out out [-only-changes | -only-secrets]
 package main
 
 import (
@@ -55,6 +56,8 @@ type result struct {
 	Growth      []growth `json:"growth,omitempty"`
 	GrowthRatio float64  `json:"growth_ratio,omitempty"` // the highest of Growth
 
+	Secrets []secretFigure `json:"secrets,omitempty"`
+
 	decode map[string]float64 // of the same configuration as YAML, by the number of nodes
 }
 
@@ -65,7 +68,9 @@ type options struct {
 	rounds int
 
 	growthRounds int
+	secretRounds int
 	onlyChanges  bool
+	onlySecrets  bool
 
 	decode, unmarshal string // files, for the processes of decodingCost
 }
@@ -77,6 +82,8 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 5, "`number` of times that each figure is taken")
 	flag.IntVar(&o.growthRounds, "growth-rounds", 3, "`number` of runs with 10,000 and 50,000 nodes; 0 leaves them out")
 	flag.BoolVar(&o.onlyChanges, "only-changes", false, "measure only plan and apply of 10,000 nodes")
+	flag.IntVar(&o.secretRounds, "secret-rounds", 11, "`number` of runs with and without a secret for each node")
+	flag.BoolVar(&o.onlySecrets, "only-secrets", false, "only print what a secret for each node costs")
 	flag.StringVar(&o.decode, "decode", "", "only decode this `file` of YAML, and print the nanoseconds that it takes")
 	flag.StringVar(&o.unmarshal, "unmarshal", "", "the same for a `file` with yaml.Unmarshal")
 	flag.Parse()
@@ -90,6 +97,8 @@ func run(ctx context.Context, o options) error {
 		return printCost(os.Stdout, o.decode, decodePacked)
 	case o.unmarshal != "":
 		return printCost(os.Stdout, o.unmarshal, yaml.Unmarshal)
+	case o.onlySecrets:
+		return new(result).measureSecrets(ctx, o)
 	}
 	all, err := measureChanges(ctx, o)
 	if err != nil {
@@ -124,8 +133,19 @@ func newResult(all changes) *result {
 	return r
 }
 
+// measureSecrets takes and prints the figures with a secret for each node.
+func (r *result) measureSecrets(ctx context.Context, o options) (err error) {
+	if r.Secrets, err = measureSecrets(ctx, o); err != nil {
+		return err
+	}
+	return printSecrets(os.Stdout, r.Secrets)
+}
+
 // measureOthers takes and prints all other figures.
 func (r *result) measureOthers(ctx context.Context, o options) error {
+	if err := r.measureSecrets(ctx, o); err != nil {
+		return err
+	}
 	if err := measure(ctx, o, r); err != nil {
 		return err
 	}
