@@ -76,7 +76,7 @@ func WithCluster(
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	network, err := lab.NewNetwork(lab.TestNetworkName("bench"), false)
+	network, err := lab.NewNetwork(lab.TestNetworkName(filepath.Base(dir)), false)
 	if err != nil {
 		return err
 	}

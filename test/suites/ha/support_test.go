@@ -89,6 +89,9 @@ func plantSecrets(t *testing.T, h *head, dir string) map[string]string {
 	h.samara(t, "node", "set", "spare", "--bmc-password", plant("the BMC password of a node"))
 	h.samara(t, "secret", "set", "/etc/sssd.conf", file("[ldap]\nauthtok = "+plant("a replaced secret file")+"\n"))
 	h.samara(t, "secret", "set", "/etc/sssd.conf", file("[ldap]\nauthtok = "+plant("a secret file")+"\n"))
+	for _, kind := range []string{"a replaced secret of a node", "the secret of a node"} {
+		h.samara(t, "secret", "set", "/etc/own.key", file(plant(kind)), "--nodes", "n1")
+	}
 	secrets["a signing key"] = base64.StdEncoding.EncodeToString([]byte("the-key-that-signs-messages"))
 	nobody := lab.OwnAddress.String() + ":9"
 	h.samara(t, "webhook", "add", "chat", "http://"+nobody+"/"+plant("the URL of a webhook"),

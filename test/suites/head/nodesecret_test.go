@@ -1,0 +1,141 @@
+//go:build system
+
+package head
+
+import (
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/txtar"
+)
+
+const keytab = "/etc/krb5.keytab"
+
+// directory returns a new directory with files. Each is given as NAME=CONTENT.
+func directory(t *testing.T, files ...string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for _, f := range files {
+		name, content, _ := strings.Cut(f, "=")
+		if err := writeSiteFile(dir, txtar.File{Name: name, Data: []byte(content)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// wantKeytabs checks the keytabs that nodes get. Each is given as NODE=CONTENT.
+func (h *head) wantKeytabs(t *testing.T, all ...string) {
+	t.Helper()
+	for _, one := range all {
+		node, want, _ := strings.Cut(one, "=")
+		if got := h.samara(t, "overlay", "render", node, keytab); got != want {
+			t.Errorf("%s has the keytab %q, want %q", node, got, want)
+		}
+	}
+}
+
+func TestEachNodeHasItsOwnSecret(t *testing.T) {
+	h := newHead(t)
+	h.samara(t, "overlay", "import", h.overlayWith(t, keytab+".ww", `{{ Secret "`+keytab+`" }}`), "kerberos")
+	h.samara(t, "node", "add", "n[1-3]", "--ip", "10.77.0.51", "--system-overlays", "kerberos")
+
+	for says, files := range map[string][]string{
+		"nodes n[8-9]: not found, so no secret was stored": {"n1=a", "n8=a", "n9=a"},
+		"are both for node n1":                             {"n1.keytab=a", "n1.keytab.bak=a"},
+		"is not the file of a node":                        {"n1=a", "README=a"},
+		"of node n2: it is empty":                          {"n1=a", "n2="},
+		"of node n2: a secret has at most 256 KiB":         {"n1=a", "n2=" + strings.Repeat("x", 300<<10)},
+		"has no files":                                     {".hidden=a"},
+	} {
+		out, err := h.Command("secret", "set", keytab, directory(t, files...)).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), says) {
+			t.Errorf("%.60q: %v, %q; want %q", files, err, out, says)
+		}
+	}
+	h.prints(t, "[]", "secret", "list", "--nodes", "n[1-3]", "-o", "json")
+
+	keytabs := directory(t, "n1.keytab=Zq1first", "n2.example.org.keytab=Zq2second")
+	out := h.prints(t, "added secret /etc/krb5.keytab of n[1-2]", "secret", "set", keytab, keytabs)
+	third := filepath.Join(directory(t, "third=Zq3third"), "third")
+	h.prints(t, "nothing to change", "secret", "set", keytab, keytabs)
+	h.refused(t, 2, "it is a secret of each node", "secret", "set", keytab, third)
+	h.try(t, out, "samara secret set /etc/krb5.keytab FILE --nodes NODE", "FILE="+third, "NODE=n3")
+	h.wantKeytabs(t, "n1=Zq1first", "n2=Zq2second", "n3=Zq3third")
+
+	h.samara(t, "secret", "set", keytab, third, "--nodes", "n1")
+	h.prints(t, "set secret /etc/krb5.keytab of n1", "secret", "restore", keytab)
+	h.prints(t, "deleted previous secret /etc/krb5.keytab of n1", "secret", "forget", keytab, "--nodes", "n1", "--yes")
+	h.refused(t, 2, "each node needs its own secret", "secret", "delete", keytab, "--nodes", "n1", "--yes")
+
+	before := regexp.MustCompile(`(?m)^\d+`).FindString(h.samara(t, "history"))
+	h.prints(t, "node x: their own secrets follow the rename", "node", "rename", "n1", "x")
+	h.wantKeytabs(t, "x=Zq1first")
+	h.prints(t, "nodes n2,x: their own secrets go with them", "node", "delete", "x,n2", "--yes")
+	h.prints(t, "n2 (deleted)", "secret", "list")
+	h.samara(t, "rollback", before, "--yes")
+	h.wantKeytabs(t, "n1=Zq1first", "n2=Zq2second")
+
+	viewer := filepath.Join(t.TempDir(), "eva")
+	h.samara(t, "user", "add", "eva", "--role", "viewer", "--dir", viewer)
+	h.prints(t, "set secret /etc/krb5.keytab of n[1-2]", // a right guess looks like a wrong one
+		"secret", "set", keytab, keytabs, "--dry-run", "--server", h.Host.Address.String(), "--identity", viewer)
+
+	for _, args := range [][]string{
+		{"export"}, {"history", "-o", "json"}, {"events", "-o", "json"}, {"secret", "list", "--nodes", "n1", "-o", "json"},
+		{"secret", "set", keytab, third, "--nodes", "n1", "--dry-run", "-o", "json"}, {"backup", "-"},
+	} {
+		out := h.samara(t, args...)
+		for _, secret := range []string{"Zq1first", "Zq3third"} {
+			if strings.Contains(out, secret) || strings.Contains(out, base64.RawStdEncoding.EncodeToString([]byte(secret))) {
+				t.Errorf("samara %v shows %s", args, secret)
+			}
+		}
+		if sealed := strings.Contains(out, `"sealed"`); sealed != (args[0] == "backup") {
+			t.Errorf("samara %v has sealed contents: %t", args, sealed)
+		}
+	}
+}
+
+// serverWithKeytabs returns the disk of a Warewulf server whose nodes include a file each. name is its path as a
+// template computes it, and file has %[1]d for the node's number.
+func serverWithKeytabs(t *testing.T, nodes int, name, file string) string {
+	t.Helper()
+	conf := "nodeprofiles:\n  default: {system overlay: [kerberos]}\nnodes:\n"
+	files := []string{
+		"etc/warewulf/warewulf.conf=ipaddr: 10.1.0.9\nnetmask: 255.255.255.0\n", "usr/.keep=",
+		"var/lib/warewulf/overlays/kerberos/rootfs/etc/krb5.keytab.ww={{ Include " + name + " }}",
+	}
+	for i := 1; i <= nodes; i++ {
+		conf += fmt.Sprintf("  n%d: {profiles: [default], tags: {serial: s%[1]d}}\n", i)
+		files = append(files, fmt.Sprintf(file+"=key of n%[1]d", i))
+	}
+	return directory(t, append(files, "etc/warewulf/nodes.conf="+conf)...)
+}
+
+func TestTheImportStoresASecretForEachNode(t *testing.T) {
+	h := newHead(t)
+	history := h.samara(t, "history")
+	h.refused(t, 1, "more than 1000 shared secrets, so nothing was changed",
+		"import", "warewulf", "--yes", serverWithKeytabs(t, 1001, `(print "/etc/keys/" .Tags.serial)`, "etc/keys/s%[1]d"))
+	if now := h.samara(t, "history"); now != history {
+		t.Errorf("the refused import has changed the history to:\n%s", now)
+	}
+
+	disk := serverWithKeytabs(t, 1100, `(print "/srv/" .Id "/host-" .Id ".keytab")`, "srv/n%[1]d/host-n%[1]d.keytab")
+	h.prints(t, "added secret /srv/{node}/host-{node}.keytab of n[1-1100]", "import", "warewulf", "--yes", disk)
+	h.wantKeytabs(t, "n1=key of n1", "n1100=key of n1100")
+
+	if err := os.WriteFile(filepath.Join(disk, "srv/n7/host-n7.keytab"), []byte("newer"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	h.prints(t, "nothing to change", "import", "warewulf", "--yes", disk)
+	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n7\n", "import", "warewulf", "--yes", "--overwrite", disk)
+	h.samara(t, "node", "rename", "n7", "login")
+	h.wantKeytabs(t, "login=newer")
+}
