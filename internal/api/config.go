@@ -163,6 +163,10 @@ func (h ConfigHandler) patchConfig(ctx context.Context, r *Request, p Patch) (Ch
 
 // editConfig puts and deletes whole objects.
 func (h ConfigHandler) editConfig(ctx context.Context, r *Request, edit fleet.Edit) (Change, error) {
+	if edit.NodeSecrets != nil {
+		return Change{}, fmt.Errorf("%w edit: only a controller can seal node_secrets; send their contents to %s",
+			fleet.ErrInvalid, SetNodeSecrets.route)
+	}
 	edit = r.maskPasswords(edit)
 	prune, err := r.Flag(pruneParam)
 	if err != nil {

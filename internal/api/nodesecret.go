@@ -169,10 +169,14 @@ func (ch *Changer) SetNodeSecrets(ctx context.Context, r *Request, c NodeSecretC
 }
 
 // stage commits the pieces of an entry with more secrets than fit into it, and returns the entry that remains.
-func (ch *Changer) stage(ctx context.Context, e fleet.Entry) (fleet.Entry, error) {
+// It stages nothing if the trial of the change fails.
+func (ch *Changer) stage(ctx context.Context, e fleet.Entry, trial func() (fleet.State, error)) (fleet.Entry, error) {
 	pieces, last := nodesecrets.Split(e)
 	if _, repeated := ch.Store.State().Outcome(e.ID); repeated || len(pieces) == 0 {
 		return last, nil
+	}
+	if _, err := trial(); err != nil {
+		return last, err
 	}
 	progress, staged := patience.Count(ctx, "store the secrets", "pieces")
 	defer staged()

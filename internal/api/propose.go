@@ -194,7 +194,7 @@ func (ch *Changer) propose(
 		if entry, err = r.prepared(ctx, entry, o); err != nil {
 			return Change{}, err
 		}
-		if entry, err = ch.stage(ctx, entry); err != nil {
+		if entry, err = ch.stage(ctx, entry, checked.Trial); err != nil {
 			return Change{}, err
 		}
 		rev, err := ch.Store.Propose(ctx, entry)

@@ -195,7 +195,7 @@ func (r *Renderer) root(node string, image fleet.ImageRef) (fleet.Node, *root, e
 	of.layouts = r.layouts
 	var err error
 	if len(r.site.OwnPaths) > 0 {
-		of.own, err = r.site.OwnSecrets(node)
+		of.own, err = r.site.OwnSecrets(node, 0)
 	}
 	return n, of, err
 }
@@ -346,12 +346,15 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	of.read, of.notes, of.overlay, of.source, of.changed = 0, nil, o.Name, f.Path, o.Changed
 	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
 	of.public = withOwner(fleet.NodeFile{}, f).Mode&0o004 != 0
-	of.started = cpuTime()
+	of.started, of.guessed = cpuTime(), false
 	r.executing.Store(&execution{of.node.id, o.Name, f.Path, of.started, r.site.scaled(maxFunction)})
 	r.announce(of.node.id, o.Name, f.Path)
 	files, err := t.execute(of, f)
 	r.announce("", "", "")
 	r.executing.Store(nil)
+	if t.needsSecrets(of, files) {
+		err = new(missingSecrets)
+	}
 	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}
 	result.secret = of.read&(1<<inSecrets|1<<inIpmi) != 0
 	if errors.As(err, new(*MissingFile)) || errors.Is(err, fleet.ErrUnavailable) {

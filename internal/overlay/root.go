@@ -169,6 +169,7 @@ type root struct {
 	layouts  map[string]knownLayout // see Renderer
 
 	notes   []note // of the template that is being rendered
+	guessed bool   // it has read a secret whose content was left out
 	read    inputSet
 	digests [numInputs]fleet.Digest
 }

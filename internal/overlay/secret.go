@@ -4,15 +4,28 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
+	"text/template"
+	"text/template/parse"
 	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// OwnSecrets are the contents of the secrets of one node, by their paths as they are stored.
+// OwnSecrets are the contents of the secrets of one node, by their paths as they are stored. No secret is empty: an
+// empty content is one that a check has left out.
 type OwnSecrets map[string][]byte
+
+// checkedFrom is the size from which on a check reads every secret of a node. A smaller one has no part in the limit on
+// a node's files, so its content matters only to a template that does more than copy it. To decrypt, send and hash the
+// keytabs of all nodes would take half as long as all other checks of a change.
+const checkedFrom = 64 << 10
+
+// missingSecrets is what a check lacks if it needs the contents that were left out.
+var missingSecrets = MissingFile{Path: "the secrets of the node"}
 
 func (o OwnSecrets) digest() fleet.Digest {
 	h := sha256.New()
@@ -45,14 +58,18 @@ func StoredSecretPath(node, path string) string {
 	return stored.String()
 }
 
-// ownSecrets returns the secrets of some nodes, by node.
-func (s *Site) ownSecrets(nodes []NodeImage) (all map[string]OwnSecrets, err error) {
+// ownSecrets returns the secrets of the nodes of a request, by node. A check gets small ones only once it has asked.
+func (s *Site) ownSecrets(r request) (all map[string]OwnSecrets, err error) {
 	if len(s.OwnPaths) == 0 {
 		return nil, nil
 	}
-	all = make(map[string]OwnSecrets, len(nodes))
-	for _, n := range nodes {
-		if all[n.Node], err = s.OwnSecrets(n.Node); err != nil {
+	from := 0
+	if _, asked := r.Files[missingSecrets]; r.Wants == wantsCheck && !asked {
+		from = checkedFrom
+	}
+	all = make(map[string]OwnSecrets, len(r.Nodes))
+	for _, n := range r.Nodes {
+		if all[n.Node], err = s.OwnSecrets(n.Node, from); err != nil {
 			return nil, fmt.Errorf("node %s: %w", n.Node, err)
 		}
 	}
@@ -64,7 +81,10 @@ func (d *root) secret(path string) ([]byte, bool) {
 	d.reads(inSecrets)
 	for _, stored := range d.ownPaths(path) {
 		d.reads(inOwnSecrets)
-		if content, ok := d.own[stored]; ok {
+		if content, ok := d.own[stored]; ok && len(content) == 0 {
+			d.guessed = true
+			return []byte("secret"), true
+		} else if ok {
 			return content, true
 		}
 	}
@@ -72,6 +92,35 @@ func (d *root) secret(path string) ([]byte, bool) {
 		return content, true
 	}
 	return d.trace(ReadFile, path)
+}
+
+// needsSecrets reports whether a check of the files that a template has made depends on contents that were left out.
+func (c *compiled) needsSecrets(of *root, files []fleet.NodeFile) bool {
+	return of.guessed && (!c.copiesSecrets || slices.ContainsFunc(files, func(f fleet.NodeFile) bool {
+		return rootfs.InspectsRendered(f.Path) || slices.Contains([]string{usersFile, groupsFile, slurmConfFile}, f.Path)
+	}))
+}
+
+// copiesSecrets reports whether a template does nothing with secrets but write them out, as {{ Secret PATH }} does.
+func copiesSecrets(t *template.Template, content string) bool {
+	isRead := func(n parse.Node) bool {
+		id, ok := n.(*parse.IdentifierNode)
+		return ok && slices.Contains([]string{"Secret", "Include", "IncludeBlock"}, id.Ident)
+	}
+	reads, copies := 0, 0
+	for _, one := range t.Templates() {
+		eachNode(one.Root, func(n parse.Node) {
+			if isRead(n) {
+				reads++
+			}
+			if action, ok := n.(*parse.ActionNode); ok && len(action.Pipe.Decl) == 0 &&
+				isRead(action.Pipe.Cmds[len(action.Pipe.Cmds)-1].Args[0]) {
+				copies++
+			}
+		})
+	}
+	mergesAccounts := func(method string) bool { return strings.Contains(content, method) }
+	return reads == copies && !slices.ContainsFunc([]string{".Passwd", ".Groups", ".Shadow", ".GShadow"}, mergesAccounts)
 }
 
 // ownPaths returns the stored paths of secrets of nodes that a path means on this node. For most paths there are none,

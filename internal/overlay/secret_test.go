@@ -10,10 +10,12 @@ import (
 // withOwnSecrets gives n1 and n2 secrets of their own. n3 has none.
 func withOwnSecrets(s *Site, paths ...string) *Site {
 	s.OwnPaths = paths
-	s.OwnSecrets = func(node string) (OwnSecrets, error) {
+	s.OwnSecrets = func(node string, from int) (OwnSecrets, error) {
 		own := OwnSecrets{}
 		for _, path := range paths {
-			if node != "n3" {
+			if node != "n3" && from > 0 {
+				own[path] = nil
+			} else if node != "n3" {
 				own[path] = []byte(node + ":x:2000:2000::/:/bin/sh")
 			}
 		}
@@ -84,6 +86,42 @@ func TestAStoredPathHasTheNameOnlyAsAWholeWord(t *testing.T) {
 	} {
 		if got := StoredSecretPath("n1", path); got != want || SecretPathOn("n1", got) != path {
 			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+	}
+}
+
+func TestACheckReadsASecretOfANodeOnlyIfItsContentMatters(t *testing.T) {
+	const failing = `{{ fail "wrong" }}{{ end }}`
+	worker := newWorker(t)
+	for name, c := range map[string]struct {
+		path, template string
+		reads          bool
+		fails          string
+	}{
+		"a copy":             {"/f.ww", `a {{ Secret "/key" }} b`, false, ""},
+		"a piped path":       {"/f.ww", `{{ print "/k" "ey" | Include }}`, false, ""},
+		"a comparison":       {"/f.ww", `{{ if contains "n2" (Include "/key") }}` + failing, true, "n2"},
+		"a pipeline":         {"/f.ww", `{{ if Include "/key" | contains "n1" }}` + failing, true, "n1"},
+		"a variable":         {"/f.ww", `{{ $k := Include "/key" }}{{ if contains "n1" $k }}` + failing, true, "n1"},
+		"a path in a secret": {"/f.ww", `{{ Include (Include "/key") }}`, true, ""},
+		"merged accounts":    {"/f.ww", `{{ if contains "n2" .Passwd }}` + failing, true, "n2"},
+		"an inspected file":  {"/etc/group.ww", `{{ Include "/key" }}`, true, ""},
+	} {
+		s := withOwnSecrets(newSite(t, map[string]string{c.path: c.template}), "/etc/passwd", "/key")
+		read, secretsOf := false, s.OwnSecrets
+		s.OwnSecrets = func(node string, from int) (OwnSecrets, error) {
+			read = read || from == 0
+			return secretsOf(node, from)
+		}
+		failures, err := worker.Check(t.Context(), s, []string{"n1", "n2", "n3"}, func(int) {})
+		failed := ""
+		for _, f := range failures {
+			if f.Level == Fatal {
+				failed += f.Node
+			}
+		}
+		if err != nil || read != c.reads || failed != c.fails {
+			t.Errorf("%s: read: %t, want %t; %q failed, want %q: %v, %v", name, read, c.reads, failed, c.fails, failures, err)
 		}
 	}
 }

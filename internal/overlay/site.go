@@ -22,9 +22,10 @@ type Site struct {
 	Secrets     map[string][]byte          // by path
 	HostKeySeed []byte
 	// OwnPaths are the paths of the secrets that nodes have for themselves. OwnSecrets returns those of a node, and is
-	// called only if there are such paths. Its results may change while the site stays the same.
+	// called only if there are such paths. It may leave out contents of fewer than from bytes. Its results may change
+	// while the site stays the same.
 	OwnPaths   []string
-	OwnSecrets func(node string) (OwnSecrets, error)
+	OwnSecrets func(node string, from int) (OwnSecrets, error)
 	// Content returns the content of a template.
 	Content func(fleet.Digest) ([]byte, error)
 	// Holds reports whether Content has a content. nil means that it has all.

@@ -33,6 +33,7 @@ type compiled struct {
 	traced  func() *compiled // the same with traceValues
 
 	namesOldServer bool // see the function
+	copiesSecrets  bool // likewise
 }
 
 // A renderContext is one execution of a template.
@@ -55,6 +56,7 @@ func compile(name, content string, r release) (*compiled, error) {
 	if err != nil {
 		return nil, renderError{err}
 	}
+	c.copiesSecrets = copiesSecrets(t, content)
 	for _, one := range t.Templates() {
 		if r.isOld() {
 			eachPipe(one.Root, allowGetters)

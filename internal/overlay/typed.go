@@ -146,7 +146,7 @@ func (d *root) accounts() (accounts.Result, error) {
 	now := mergedAccounts{image: d.image, users: d.resource("localusers"), groups: d.resource("localgroups")}
 	for _, path := range [...]string{usersFile, groupsFile, "/etc/shadow", "/etc/gshadow"} {
 		if len(d.ownPaths(path)) > 0 {
-			d.reads(inOwnSecrets)
+			d.secret(path) // also if the result is known, the template depends on it
 			now.own = d.digest(inOwnSecrets)
 		}
 	}

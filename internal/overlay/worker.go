@@ -103,7 +103,7 @@ func (w *Worker) ask(ctx context.Context, s *Site, r request, do func(string, fl
 		return answer{}, err
 	}
 	var err error
-	if r.Secrets, err = s.ownSecrets(r.Nodes); err != nil {
+	if r.Secrets, err = s.ownSecrets(r); err != nil {
 		return answer{}, err
 	}
 	if w.idle != nil {
@@ -228,6 +228,7 @@ func (c *connection) render(s *Site, r request, do func(string, fleet.NodeFiles)
 func (s *Site) supply(name MissingFile) (answer supplied) {
 	var err error
 	switch {
+	case name == missingSecrets: // each request has those of its nodes
 	case name.Image.IsZero():
 		answer.Content, err = s.Content(name.Digest)
 	case name.Path == "":

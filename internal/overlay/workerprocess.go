@@ -173,7 +173,7 @@ func (w *workerProcess) serve(r request) (err error) {
 		w.SetSite(&Site{
 			State: state, Addresses: m.Addresses, Secrets: m.Secrets, HostKeySeed: m.Seed, partial: m.Partial,
 			Content: w.content, ImageFile: w.imageFile, OwnPaths: m.OwnPaths,
-			OwnSecrets:   func(node string) (OwnSecrets, error) { return w.own[node], nil },
+			OwnSecrets:   func(node string, _ int) (OwnSecrets, error) { return w.own[node], nil },
 			ImageExcerpt: func(image fleet.ImageRef) ([]byte, error) { return w.imageFile(image, "") },
 		})
 		w.heap.Store(heapSize())

@@ -131,6 +131,6 @@ func (p *Plan) addOwnSecrets(ctx context.Context, c *api.Client, s *overlay.Site
 		}
 	}
 	s.OwnPaths = slices.Sorted(maps.Keys(paths))
-	s.OwnSecrets = func(node string) (overlay.OwnSecrets, error) { return own[node], nil }
+	s.OwnSecrets = func(node string, _ int) (overlay.OwnSecrets, error) { return own[node], nil }
 	return nil
 }

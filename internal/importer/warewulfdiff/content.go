@@ -61,7 +61,7 @@ func (c *contents) setNode(name string) error {
 	if len(c.site.OwnPaths) == 0 {
 		return nil
 	}
-	own, err := c.site.OwnSecrets(name)
+	own, err := c.site.OwnSecrets(name, 0)
 	c.own = secretLines(own)
 	return err
 }

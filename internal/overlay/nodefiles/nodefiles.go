@@ -74,7 +74,9 @@ func (o *Cache) siteOf(state fleet.State, secretsOf func(node string) fleet.Node
 			return o.ImageFile(state, ref, name)
 		}}
 	s.Holds, s.OwnPaths = o.Blobs.Has, state.NodeSecretPaths()
-	s.OwnSecrets = func(node string) (overlay.OwnSecrets, error) { return SealKey(key).ownSecrets(secretsOf(node)) }
+	s.OwnSecrets = func(node string, from int) (overlay.OwnSecrets, error) {
+		return SealKey(key).ownSecrets(secretsOf(node), from)
+	}
 	s.ImageExcerpt = func(ref fleet.ImageRef) ([]byte, error) { return o.ImageExcerpt(state, ref) }
 	if s.HostKeySeed, err = sealing.Unseal(key, cluster.HostKeySeed, sealing.AboutHostKeys); err != nil {
 		return nil, err

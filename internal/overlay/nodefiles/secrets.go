@@ -32,15 +32,18 @@ func (k SealKey) Equal(path string, stored fleet.SealedContent, content []byte) 
 	return err == nil && subtle.ConstantTimeCompare(plain, content) == 1
 }
 
-// ownSecrets decrypts the present secrets of a node.
-func (k SealKey) ownSecrets(n fleet.NodeSecrets) (own overlay.OwnSecrets, err error) {
+// ownSecrets returns the present secrets of a node. It decrypts those that have at least from bytes.
+func (k SealKey) ownSecrets(n fleet.NodeSecrets, from int) (own overlay.OwnSecrets, err error) {
 	own = make(overlay.OwnSecrets, len(n.Files))
 	for _, f := range n.Files {
-		if f.Present.Size == 0 {
-			continue
-		}
-		if own[f.Path], err = k.Unseal(f.Path, f.Present); err != nil {
-			return nil, err
+		switch {
+		case f.Present.Size == 0:
+		case f.Present.Size < from:
+			own[f.Path] = nil
+		default:
+			if own[f.Path], err = k.Unseal(f.Path, f.Present); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return own, nil

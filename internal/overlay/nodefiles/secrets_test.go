@@ -60,7 +60,7 @@ func TestANewSecretMakesOnlyItsNodeStale(t *testing.T) {
 		if site, err = o.Current(); err != nil {
 			t.Fatal(err)
 		}
-		own, err := site.OwnSecrets("n1")
+		own, err := site.OwnSecrets("n1", 0)
 		if _, stale := o.stale(state); len(stale) != c.stale || string(own["/key"]) != c.n1 || err != nil {
 			t.Errorf("%s: %v are stale, want %d; n1 has %q, want %q: %v", name, stale, c.stale, own["/key"], c.n1, err)
 		}
