@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -9,8 +10,9 @@ import (
 
 // The values of Operation.Kind for changes of single sign-on.
 const (
-	ObjectSSO      = "sso"       // with the actions add, set, delete and revoke
-	ObjectSSOGroup = "sso group" // with add, set and delete
+	ObjectSSO       = "sso"        // with the actions add, set, delete and revoke
+	ObjectSSOGroup  = "sso group"  // with add, set and delete
+	ObjectSSOPerson = "sso person" // with revoke
 )
 
 // SSO is the single sign-on of a cluster. It is not part of the configuration, which operators change: it is neither
@@ -21,6 +23,10 @@ type SSO struct {
 
 	// Epoch is the revision that last ended all logins. A login carries it, and is valid only while it is the same.
 	Epoch Revision `json:"epoch"`
+
+	// PersonEpochs is the same for each person whose logins were revoked in this Epoch, by name. The state knows
+	// nothing of the logins themselves, which need no quorum.
+	PersonEpochs map[string]string `json:"person_epochs,omitempty" since:"18"`
 }
 
 // An SSOProvider is an OpenID Connect provider, and the cluster's registration there.
@@ -46,11 +52,12 @@ type SSOGroup struct {
 	Grant
 }
 
-// Limits on single sign-on, which takes less than 1 MB of a snapshot.
+// Limits on single sign-on, which takes less than 2 MB of a snapshot.
 const (
-	MaxSSOGroups  = 256
-	maxSSOText    = 512 // bytes of the issuer, a client id, a claim, a group, or all scopes
-	maxSSOPayload = 64 << 10
+	MaxSSOGroups       = 256
+	maxSSOPersonEpochs = 1000
+	maxSSOText         = 512 // bytes of the issuer, a client id, a claim, a group, a person, or all scopes
+	maxSSOPayload      = 64 << 10
 )
 
 // SSO returns the single sign-on of the cluster. The error wraps ErrNotFound.
@@ -97,7 +104,7 @@ func (c SetSSO) apply(s State, e entryContext) (State, error) {
 	}
 	sso, missing := s.SSO()
 	if !p.KeepsLoginsOf(sso.Provider) {
-		sso.Epoch = e.rev
+		sso.Epoch, sso.PersonEpochs = e.rev, nil
 	}
 	sso.Provider = p
 	s.sso, s.operation = &sso, &Operation{Kind: ObjectSSO, Name: p.Issuer, Action: "set"}
@@ -149,8 +156,40 @@ func (RevokeSSO) apply(s State, e entryContext) (State, error) {
 	if err != nil {
 		return s, err
 	}
-	sso.Epoch = e.rev
+	sso.Epoch, sso.PersonEpochs = e.rev, nil
 	s.sso, s.operation = &sso, &Operation{Kind: ObjectSSO, Name: sso.Provider.Issuer, Action: "revoke"}
+	return s, nil
+}
+
+// RevokeSSOPerson ends all logins of one person, who can log in again.
+type RevokeSSOPerson struct {
+	Person string `json:"person"` // as in the history, without "sso/"
+}
+
+// Kind implements Command.
+func (RevokeSSOPerson) Kind() string { return "sso.revoke-person" }
+
+func (c RevokeSSOPerson) apply(s State, e entryContext) (State, error) {
+	sso, err := s.SSO()
+	if err != nil {
+		return s, err
+	}
+	if c.Person == "" {
+		return s, fmt.Errorf("%w person: the name is empty; samara sso logins lists the names", ErrInvalid)
+	}
+	if err := checkText("person", c.Person, maxSSOText); err != nil {
+		return s, err
+	}
+	// The epoch is only compared for equality. It has the time because a restored cluster uses revisions again.
+	epochs := map[string]string{}
+	maps.Copy(epochs, sso.PersonEpochs)
+	epochs[c.Person] = fmt.Sprintf("%d-%d", e.rev, e.at.Unix())
+	if len(epochs) > maxSSOPersonEpochs { // to drop another person's epoch would make their logins valid again
+		return s, fmt.Errorf("%w person %s: the logins of %d people are revoked already, which is the limit; "+
+			"end all logins, which empties that list: samara sso revoke", ErrInvalid, c.Person, maxSSOPersonEpochs)
+	}
+	sso.PersonEpochs = epochs
+	s.sso, s.operation = &sso, &Operation{Kind: ObjectSSOPerson, Name: c.Person, Action: "revoke"}
 	return s, nil
 }
 

@@ -54,3 +54,36 @@ func TestSingleSignOn(t *testing.T) {
 		}
 	}
 }
+
+func TestPeopleWithRevokedLoginsAreBounded(t *testing.T) {
+	provider := SSOProvider{Issuer: "a", ClientID: "x", NameClaim: "n", GroupsClaim: "g", Life: time.Hour}
+	full := start(t)
+	apply := func(s State, c Command) (State, error) { return s.Apply(Entry{Command: c}, s.Revision()+1) }
+	if _, err := apply(full, RevokeSSOPerson{"mia"}); !errors.Is(err, ErrNotFound) {
+		t.Errorf("without a provider: got %v, want ErrNotFound", err)
+	}
+	full, _ = apply(full, SetFormat{Format: Format})
+	full, _ = apply(full, SetSSO{provider})
+	for i := range maxSSOPersonEpochs {
+		full, _ = apply(full, RevokeSSOPerson{fmt.Sprint("p", i)})
+	}
+	otherClient, otherIssuer := provider, provider
+	otherClient.ClientID, otherIssuer.Issuer = "y", "b"
+	for what, c := range map[string]struct {
+		command Command
+		want    int // people with an epoch
+		err     error
+	}{
+		"one more is refused":          {RevokeSSOPerson{"mia"}, maxSSOPersonEpochs, ErrInvalid},
+		"one of them is revoked again": {RevokeSSOPerson{"p1"}, maxSSOPersonEpochs, nil},
+		"a name is not empty":          {RevokeSSOPerson{}, maxSSOPersonEpochs, ErrInvalid},
+		"another client keeps them":    {SetSSO{otherClient}, maxSSOPersonEpochs, nil},
+		"another issuer drops them":    {SetSSO{otherIssuer}, 0, nil},
+		"revoking all drops them":      {RevokeSSO{}, 0, nil},
+	} {
+		s, err := apply(full, c.command)
+		if sso, _ := reread(t, s).SSO(); len(sso.PersonEpochs) != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%s: got %d people, %v; want %d, %v", what, len(sso.PersonEpochs), err, c.want, c.err)
+		}
+	}
+}
