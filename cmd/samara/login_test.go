@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -152,4 +153,59 @@ func TestLoginFromSetupToLogout(t *testing.T) {
 	r.run(r.admin, "events --kind session", exitOK, "command line")
 	r.provider.Close()
 	r.run(r.admin, "sso set --life 1h", exitOK, "1h")
+}
+
+func TestOnePersonIsListedAndRevoked(t *testing.T) {
+	r := newLoginRig(t)
+	r.run(r.admin, "sso set "+r.provider.URL+" --client-id samara --client-secret-file secret --ca-file ca.crt "+
+		"--name-claim preferred_username", exitOK, "")
+	r.run(r.admin, "sso map /hpc/staff --role admin", exitOK, "")
+	out := r.run(r.admin, "sso show", exitOK, "--ca-hash ")
+	r.run(r.mia, "login --server "+r.address+" --ca-hash "+out[strings.LastIndex(out, " ")+1:], exitOK, "sso/mia")
+	out = r.run(r.admin, "sso logins", exitOK, "")
+	if !regexp.MustCompile(`(?m)^mia +admin +command line +127.0.0.1 +\d{4}-`).MatchString(out) {
+		t.Errorf("sso logins: got %s, want the login of mia", out)
+	}
+	r.run(r.admin, "sso logins -o csv", exitOK, "mia,admin,command line,127.0.0.1,")
+
+	for _, line := range []string{
+		"node add x[1-2]", "problem silence node-silent --for 30d --reason quiet", "user add tom --role viewer",
+		"maintenance start x1 -m fan", "maintenance start x2 -m cables --at 7d",
+	} {
+		r.run(r.mia, line, exitOK, "")
+	}
+	out = r.run(r.admin, "user delete mia --yes", exitFailed, "sso/mia is logged in")
+	r.run(r.admin, r.try(out, "samara sso revoke mia")+" --dry-run", exitOK, "")
+	r.run(r.admin, "sso revoke nia --dry-run", exitOK, "no login of nia, so check the name; did you mean mia?")
+	r.run(r.admin, "sso revoke sso/ --yes", exitInvalid, "the name is empty")
+	if got := run(t.Context(), r.admin, []string{"sso", "revoke", "", "--yes"}, nil, io.Discard, io.Discard); got != 2 {
+		t.Errorf("an empty name: got status %d, want 2", got)
+	}
+	r.run(r.admin, "user add mia --role viewer", exitOK, "")
+	out = r.run(r.admin, "user delete mia --dry-run", exitOK, "sso/mia is logged in")
+	if strings.Contains(out, "leaves") {
+		t.Errorf("the user mia leaves nothing behind, got %s", out)
+	}
+	r.run(r.mia, "node list", exitOK, "x1")
+
+	out = r.run(r.admin, "sso revoke sso/mia --yes", exitOK, "mia can log in again")
+	for _, left := range []struct{ what, name, command string }{
+		{"silences of", "node-silent", "samara problem silences"},
+		{"the maintenance of", "x1", "samara maintenance list"},
+		{"the planned outages", "maintenance-start-", "samara operation list"},
+		{"certificates of the users", "tom", "samara user list"},
+	} {
+		if want := "sso/mia leaves behind " + left.what + " " + left.name; !strings.Contains(out, want) {
+			t.Errorf("got %s, want %q in it", out, want)
+		}
+		r.run(r.admin, r.try(out, left.command), exitOK, left.name)
+	}
+	r.run(r.admin, r.try(out, "samara user delete mia")+" --yes", exitOK, "deleted user mia")
+	r.run(r.admin, "history", exitOK, "revoke sso person mia")
+	r.run(r.admin, "sso logins -o json", exitOK, "[]")
+	out = r.run(r.mia, "node list", exitFailed, "revoked")
+	r.run(r.mia, r.try(out, "samara login"), exitOK, "logged in as sso/mia")
+	r.run(r.mia, "node list", exitOK, "x1")
+	r.run(r.admin, "sso revoke --yes", exitOK, "everybody")
+	r.run(r.mia, "node list", exitFailed, "revoked")
 }

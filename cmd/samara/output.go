@@ -406,7 +406,8 @@ func isList(cmd *cobra.Command) bool {
 	case "faults":
 		return !cmd.Flags().Changed("clear")
 	}
-	return slices.Contains([]string{"list", "history", "events", "unknown", "silences", "offenders"}, cmd.Name())
+	lists := []string{"list", "history", "events", "unknown", "silences", "offenders", "logins"}
+	return slices.Contains(lists, cmd.Name())
 }
 
 // checkStreamFormat rejects the output formats that what cannot print line by line.

@@ -3,17 +3,19 @@ package main
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/api/access"
+	"github.com/samara-hpc/samara/internal/api/session"
 )
 
 func newSSO(a *app) *cobra.Command {
 	return group("sso", "Manage single sign-on by OpenID Connect",
-		newSSOSet(a), newSSOShow(a), newSSOMap(a), newSSOUnmap(a), newSSORevoke(a), newSSODelete(a))
+		newSSOSet(a), newSSOShow(a), newSSOMap(a), newSSOUnmap(a), newSSOLogins(a), newSSORevoke(a), newSSODelete(a))
 }
 
 func newSSOSet(a *app) *cobra.Command {
@@ -159,15 +161,77 @@ func newSSOUnmap(a *app) *cobra.Command {
 	}, "take the role from group ", removeBy(api.UnmapGroup))
 }
 
+func newSSOLogins(a *app) *cobra.Command {
+	return a.readCommand(&cobra.Command{
+		Use:     "logins",
+		Aliases: []string{"list", "ls"},
+		Short:   "List the logins by single sign-on",
+		Long: `List the logins by single sign-on that have not ended, with their present roles.
+The list comes from the event log, so it lacks the logins from before a restore.
+A login that an earlier release has recorded shows no details, and may have ended.`,
+		Example: `  samara sso logins`,
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
+		logins, err := api.ListLogins.Get(ctx, c)
+		return result{data: logins, table: loginTable(logins, a.output == "csv"), names: session.People(logins)}, err
+	})
+}
+
+// loginTable has a row for each login. forPrograms gives times their zone.
+func loginTable(logins []session.SSOLogin, forPrograms bool) table {
+	t := table{head: []string{"PERSON", "ROLES", "CLIENT", "FROM", "EXPIRES"}}
+	for _, l := range logins {
+		expires, from := l.Expires.Local().Format(time.DateTime), ""
+		if l.Expires.IsZero() {
+			expires = "unknown"
+		} else if forPrograms {
+			expires = l.Expires.Format(time.RFC3339)
+		}
+		if l.From.IsValid() {
+			from = l.From.String()
+		}
+		t.add(l.Person, strings.Join(mapSlice(l.Grants, formatGrant), ", "), l.Client, from, expires)
+	}
+	return t
+}
+
+func loggedInPeople(ctx context.Context, c *api.Client) ([]string, error) {
+	logins, err := api.ListLogins.Get(ctx, c)
+	return session.People(logins), err
+}
+
 func newSSORevoke(a *app) *cobra.Command {
-	return a.questionCommand(&cobra.Command{
-		Use:   "revoke",
-		Short: "End all logins by single sign-on",
-		Long: `End all logins by single sign-on. People can log in again, with the groups that
-they have then. Use it after you have removed a person at the provider, which
-controllers otherwise notice only when the person's login expires.`,
-		Example: `  samara sso revoke -m 'laptop stolen'`,
-	}, "log out everybody who has logged in by single sign-on", api.RevokeSSO)
+	var o api.ChangeOptions
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "revoke [PERSON]",
+		Short: "End the logins by single sign-on of one person, or all",
+		Long: `End the logins of a person, or without PERSON all logins by single sign-on.
+People can log in again, with the groups that they have then. Use it after you
+have removed a person at the provider, which controllers otherwise notice only
+when the person's login expires.
+
+With PERSON, the command names what stays in force: their silences, maintenances,
+planned outages and operations, and the users that they have added.`,
+		Example: `  samara sso revoke mia@example.org -m 'laptop stolen'
+  samara sso revoke`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: a.completeArgs(1, loggedInPeople),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case len(args) == 0:
+				question := "log out everybody who has logged in by single sign-on"
+				return a.confirmedChange(cmd, yes, question, o, sender(api.RevokeSSO, api.None{}))
+			case isBlank(args[0]):
+				return usagef("sso revoke: the name is empty; samara sso logins lists the names")
+			}
+			revoke := sender(api.RevokePerson, api.PersonRequest{Person: args[0]})
+			return a.confirmedChange(cmd, yes, "end all logins of "+args[0], o, revoke)
+		},
+	}
+	yesFlag(cmd, &yes)
+	changeFlags(cmd, &o)
+	return cmd
 }
 
 func newSSODelete(a *app) *cobra.Command {

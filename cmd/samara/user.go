@@ -218,8 +218,8 @@ func newUserDelete(a *app) *cobra.Command {
 		Long: `Delete a remote user and revoke all certificates of the user. Controllers reject
 them at once, also on open connections: running watches and imports end. This
 cannot be undone, not even by a rollback; samara user add creates a new
-certificate. The user's silences, maintenances, requests and operations stay, and
-warnings name them.`,
+certificate. The user's silences, maintenances, requests, planned outages and
+operations stay, and so do the users that they have added. Warnings name them.`,
 		Example: `  samara user delete mia -m 'laptop stolen'
   samara user delete mia --yes`,
 		Args:              cobra.ExactArgs(1),

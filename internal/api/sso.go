@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api/access"
+	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
@@ -24,6 +27,11 @@ var (
 		doc: "Delete the provider and the roles of its groups, which ends all logins."}
 	RevokeSSO = Endpoint[None, Change]{route: "POST /v1/sso/revoke", allow: admins, changes: true,
 		doc: "End all logins by single sign-on."}
+	ListLogins = Endpoint[None, []session.SSOLogin]{route: "GET /v1/sso/logins", allow: viewers, reads: consistentRead,
+		doc: "The logins by single sign-on that have not ended, as far as the event log has them, by person."}
+	// RevokePerson has its own route, because earlier releases ignore the body of RevokeSSO and would end all logins.
+	RevokePerson = Endpoint[PersonRequest, Change]{route: "POST /v1/sso/logins/revoke", allow: admins, changes: true,
+		doc: "End all logins of one person by single sign-on. Warnings name what the person leaves behind."}
 	MapGroup = Endpoint[fleet.SSOGroup, Change]{route: "POST /v1/sso/groups", allow: admins, changes: true,
 		doc: "Give a role to a group of the provider, in place of the one that it has."}
 	UnmapGroup = Endpoint[None, Change]{route: "DELETE /v1/sso/groups/{group}", allow: admins, changes: true,
@@ -44,6 +52,8 @@ func (h SSOHandler) Routes() []Route {
 		SetSSO.Bind(h.setSSO),
 		DeleteSSO.Bind(h.deleteSSO),
 		RevokeSSO.Bind(h.revokeSSO),
+		ListLogins.Bind(h.listLogins),
+		RevokePerson.Bind(h.revokePerson),
 		MapGroup.Bind(h.mapGroup),
 		UnmapGroup.Bind(h.unmapGroup),
 	}
@@ -213,6 +223,35 @@ func (h SSOHandler) revokeSSO(ctx context.Context, r *Request, _ None) (Change, 
 	d := Difference{Kind: fleet.ObjectSSO, Name: before.Provider.Issuer, Action: "set"}
 	d.Fields = []Field{{Name: "logins", Was: "valid", Is: "revoked"}}
 	return h.Changer.changeOne(ctx, r, fleet.RevokeSSO{}, d, endsLogins)
+}
+
+// logins returns the logins by single sign-on that the server accepts in the state of r.
+func (r *Request) logins() []session.SSOLogin {
+	return r.server.Sessions.Logins(r.server.Events, r.State, r.now())
+}
+
+func (h SSOHandler) listLogins(_ context.Context, r *Request, _ None) ([]session.SSOLogin, error) {
+	return r.logins(), nil
+}
+
+// A PersonRequest names a person who logs in by single sign-on.
+type PersonRequest struct {
+	Person string `json:"person"` // such as mia@example.org or sso/mia@example.org
+}
+
+func (h SSOHandler) revokePerson(ctx context.Context, r *Request, q PersonRequest) (Change, error) {
+	r.readNewest(ctx)
+	r.rewindIfRepeated()
+	name := session.ParsePerson(q.Person)
+	d := Difference{Kind: fleet.ObjectSSOPerson, Name: name, Action: "set"}
+	d.Fields = []Field{{Name: "logins", Was: "valid", Is: "revoked"}}
+	warnings := session.RevocationWarnings(r.State, r.logins(), name)
+	warnings = append(warnings, access.PersonLeftovers(r.State, name, r.now())...)
+	done, err := h.Changer.changeOne(ctx, r, fleet.RevokeSSOPerson{Person: name}, d, warnings...)
+	if errors.Is(err, fleet.ErrFormat) {
+		err = fmt.Errorf("%w; until then, end all logins instead: samara sso revoke", err)
+	}
+	return done, err
 }
 
 func (h SSOHandler) mapGroup(ctx context.Context, r *Request, q fleet.SSOGroup) (Change, error) {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/test/fakes/oidc"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // An ssoRig has a provider whose groups are named after their roles. The technicians have the node n1.
@@ -138,6 +140,8 @@ func TestLinkOfAPersonFollowsTheirLogin(t *testing.T) {
 		"a viewer would see more": {fleet.UserViewer, change(technicianOf("operator", "n2")), "revoked"},
 		"the group is unmapped":   {"", change(fleet.UnmapSSOGroup{Group: "operator"}), "revoked"},
 		"all logins are revoked":  {"", change(fleet.RevokeSSO{}), "revoked"},
+		"the person is revoked":   {"", change(fleet.RevokeSSOPerson{Person: "mia@example.org"}), "revoked"},
+		"another one is revoked":  {"", change(fleet.RevokeSSOPerson{Person: "ann@example.org"}), "operator"},
 		"the provider is deleted": {"", change(fleet.DeleteSSO{}), "revoked"},
 		"the login expires":       {"", func(r *ssoRig, _ *Client) { r.ahead.Store(int64(sso.DefaultLife)) }, "not_trusted"},
 		"the person logs out": {"", func(_ *ssoRig, c *Client) {
@@ -217,5 +221,51 @@ func TestOneAddressCannotBeginManyLogins(t *testing.T) {
 	}
 	if got := r.provider.Requests() - before; got != joinBurst {
 		t.Errorf("the provider got %d requests, want %d", got, joinBurst)
+	}
+}
+
+func TestLoginWithoutAQuorumIsListedAndRevoked(t *testing.T) {
+	r := newSSORig(t)
+	b, admin, revision := r.browser(t), r.local(t), r.State().Revision()
+	r.unread, r.refuse = fleet.ErrNotLeader, fleet.ErrNotLeader
+	b.logInAtProvider(r.provider, "https://head/", "operator")
+	admin.Consistency = fleet.Stale
+	logins, err := ListLogins.Get(t.Context(), admin)
+	if err != nil || len(logins) != 1 || logins[0].Client != "dashboard" || r.State().Revision() != revision {
+		t.Fatalf("got %+v, %v; want one login of the dashboard, and no revision for it", logins, err)
+	}
+	r.unread, r.refuse = nil, nil
+	if _, err := RevokePerson.Send(t.Context(), admin, PersonRequest{logins[0].Person}, ChangeOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.rights(); got != "revoked" {
+		t.Errorf("after the revocation: got %q, want revoked", got)
+	}
+	b.logInAtProvider(r.provider, "https://head/", "viewer")
+	if got := b.rights(); got != "viewer" {
+		t.Errorf("after a new login: got %q, want viewer", got)
+	}
+}
+
+func TestOnlyTheRevocationOfAPersonNeedsFormat18(t *testing.T) {
+	rig := newRig(t, func(c *parts) {
+		c.CheckFormat = func(context.Context, fleet.Entry) error { return fleet.ErrFormat }
+	})
+	cluster, _ := rig.State().Cluster()
+	cluster.Format = 17
+	provider := fleet.SSOProvider{Issuer: "a", ClientID: "x", NameClaim: "n", GroupsClaim: "g", Life: time.Hour}
+	old := statetest.Apply(t, fleet.State{}, fleet.InitCluster{Cluster: cluster}, fleet.SetSSO{Provider: provider})
+	old = old.Advance(rig.State().Revision())
+	rig.readAs = &old
+	c, dry := rig.local(t), ChangeOptions{DryRun: true}
+	_, err := RevokePerson.Send(t.Context(), c, PersonRequest{"mia"}, dry)
+	if !errors.Is(err, fleet.ErrFormat) || !strings.HasSuffix(err.Error(), "samara sso revoke") {
+		t.Errorf("got %v, want ErrFormat with the advice to end all logins", err)
+	}
+	if format, _ := (fleet.Entry{Command: fleet.RevokeSSO{}}).FormatIn(old); format > old.Format() {
+		t.Errorf("to end all logins needs format %d", format)
+	}
+	if _, err := ListLogins.Get(t.Context(), c); err != nil {
+		t.Error(err)
 	}
 }

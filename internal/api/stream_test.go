@@ -172,6 +172,7 @@ func TestEveryStreamEndsWithItsCredential(t *testing.T) {
 			[]string{"user's session", "user's certificate"}, change(fleet.DeleteUser{Name: "mia"}), "revoked",
 		},
 		"all logins are revoked": {people, change(fleet.RevokeSSO{}), "revoked"},
+		"the person is revoked":  {people, change(fleet.RevokeSSOPerson{Person: "ann"}), "revoked"},
 		"the role is lowered": {
 			people, change(fleet.MapSSOGroup{Group: "admin", Grant: fleet.Grant{Role: fleet.UserPlanner}}), "forbidden",
 		},

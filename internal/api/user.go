@@ -2,12 +2,14 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api/access"
+	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
@@ -186,8 +188,15 @@ func (h UserHandler) setUserNodes(ctx context.Context, r *Request, q UserNodes) 
 
 func (h UserHandler) deleteUser(ctx context.Context, r *Request, _ None) (Change, error) {
 	r.readNewest(ctx)
-	u, _ := r.State.User(r.PathValue("user")) // the change refuses one that does not exist
-	done, err := h.Changer.Change(ctx, r, fleet.DeleteUser{Name: r.PathValue("user")})
-	done.Warnings = append(done.Warnings, access.Leftovers(r.State, u, r.now())...)
+	name := r.PathValue("user")
+	done, err := h.Changer.Change(ctx, r, fleet.DeleteUser{Name: name})
+	done.Warnings = append(done.Warnings, access.UserLeftovers(r.State, name, r.now())...)
+	switch advice := session.LoginAdvice(r.logins(), name); {
+	case advice == "":
+	case errors.Is(err, fleet.ErrNotFound):
+		err = fmt.Errorf("%w; %s", err, advice)
+	default:
+		done.Warnings = append(done.Warnings, advice)
+	}
 	return done, err
 }

@@ -61,7 +61,7 @@ func (s Session) Grants(state fleet.State) ([]fleet.Grant, error) {
 	most, advice := s.Role, "an admin can restore it with samara user add"
 	switch u, _ := state.User(s.User); {
 	case s.Person != nil:
-		grants, most, advice = s.Person.grants(state), cmp.Or(s.Person.Most, fleet.UserAdmin), logInAgain
+		grants, most, advice = s.groupGrants(state), cmp.Or(s.Person.Most, fleet.UserAdmin), logInAgain
 	case s.User == "":
 		grants = []fleet.Grant{{Role: fleet.UserAdmin}}
 	default:
@@ -281,7 +281,7 @@ func (i *Issuer) open(purpose, text string, to any) error {
 
 // The codes of events. The subject of each is the ID of its session.
 const (
-	codeLogin  = "login" // its data is the Use of its ticket, if it has one
+	codeLogin  = "login" // its data is the Use of its ticket, or else a loginData
 	codeLogout = "logout"
 )
 
@@ -309,7 +309,7 @@ func (i *Issuer) Learn(news []events.Event) {
 		case e.Code == codeLogout:
 			i.End(e.Subject, e.Time)
 		case e.Code == codeLogin && e.Controller == i.controller:
-			use, _ := strconv.ParseInt(e.Data, 10, 64) // a malformed one is 0, which no ticket has
+			use, _ := strconv.ParseInt(e.Data, 10, 64) // without a ticket it is 0, which no ticket has
 			i.use(e.Subject, Use(use), e.Time)
 		}
 	}

@@ -25,6 +25,8 @@ type Person struct {
 	Groups []string       `json:"g"` // the groups that had a role at the login
 	Epoch  fleet.Revision `json:"e"` // fleet.SSO.Epoch
 
+	OwnEpoch string `json:"o,omitempty"` // the person's entry in fleet.SSO.PersonEpochs
+
 	// Those of a link that the person has made:
 	Most   fleet.UserRole `json:"m,omitempty"` // the highest role that it gives
 	Parent string         `json:"p,omitempty"` // the ID of the person's login, with which it ends
@@ -38,7 +40,7 @@ func OfPerson(name string, groups []string, sso fleet.SSO, now time.Time) Sessio
 		Author: identity.Subject{Role: identity.RoleSSO, Name: name}.String(),
 		Began:  now.Unix(),
 		Ends:   now.Add(sso.Provider.Life).Unix(),
-		Person: &Person{Groups: groups, Epoch: sso.Epoch},
+		Person: &Person{Groups: groups, Epoch: sso.Epoch, OwnEpoch: sso.PersonEpochs[name]},
 	}
 }
 
@@ -50,13 +52,25 @@ func (s Session) Below(login Session) Session {
 	return s
 }
 
-// grants returns the grants that the groups of p have in a state.
-func (p *Person) grants(state fleet.State) (grants []fleet.Grant) {
+// personPrefix begins the name of a person in audit records.
+const personPrefix = string(identity.RoleSSO) + "/"
+
+// personName returns the name of the person who holds s.
+func (s Session) personName() string { return strings.TrimPrefix(s.Author, personPrefix) }
+
+// isRevoked reports whether a person's session was revoked, alone or with all others.
+func (s Session) isRevoked(state fleet.State) bool {
 	sso, err := state.SSO()
-	if err != nil || p.Epoch != sso.Epoch {
+	return err != nil || s.Person.Epoch != sso.Epoch || s.Person.OwnEpoch != sso.PersonEpochs[s.personName()]
+}
+
+// groupGrants returns the grants that the groups of a person's session have in a state.
+func (s Session) groupGrants(state fleet.State) (grants []fleet.Grant) {
+	if s.isRevoked(state) {
 		return nil
 	}
-	for _, group := range p.Groups {
+	sso, _ := state.SSO()
+	for _, group := range s.Person.Groups {
 		if g, mapped := sso.Grant(group); mapped {
 			grants = append(grants, g)
 		}
@@ -77,8 +91,7 @@ func (s Session) Certificate(a *identity.Authority, csr []byte) ([]byte, error) 
 	if err != nil {
 		return nil, fmt.Errorf("encode login: %w", err)
 	}
-	_, name, _ := strings.Cut(s.Author, "/")
-	return a.IssueLogin(name, string(login), key, time.Unix(s.Began, 0), s.End())
+	return a.IssueLogin(s.personName(), string(login), key, time.Unix(s.Began, 0), s.End())
 }
 
 // VerifyCertificate is Verify for the result of Session.Certificate, whose signature the caller has verified.
@@ -92,6 +105,9 @@ func (i *Issuer) VerifyCertificate(c *x509.Certificate, now time.Time) (s Sessio
 // SSOEvent returns the event of a person's login to a client, such as "dashboard". subject is the provider's id of the
 // person.
 func (s Session) SSOEvent(client string, role fleet.UserRole, subject string, from netip.Addr) events.Event {
-	return s.event(codeLogin, fmt.Sprintf("%s login as %s from %s by single sign-on (subject %s; groups %s)",
+	e := s.event(codeLogin, fmt.Sprintf("%s login as %s from %s by single sign-on (subject %s; groups %s)",
 		client, role, from, subject, phrase.List(s.Person.Groups, 5)))
+	data, _ := json.Marshal(loginData{s, client, from}) // these types always encode
+	e.Data = string(data)
+	return e
 }
