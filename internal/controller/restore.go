@@ -348,6 +348,10 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 	if len(p.Users) > 0 {
 		p.Steps = append(p.Steps, "let users in as they were let in then: "+strings.Join(p.Users, ", ")+"; for those who were deleted since: samara user delete USER")
 	}
+	if _, err := b.state.SSO(); err == nil {
+		p.Steps = append(p.Steps, "accept logins by single sign-on that were revoked since the backup, and list none "+
+			"of the present ones; to end all logins: samara sso revoke")
+	}
 	if p.Blobs > 0 {
 		p.Steps = append(p.Steps, fmt.Sprintf("restore %d blobs of images and overlays", p.Blobs))
 	}

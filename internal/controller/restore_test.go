@@ -115,6 +115,7 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 		return statetest.Apply(t, withOperation(t, state, one, fleet.StageDone), done)
 	}
 	wipe := fleet.NodeWipe{Node: "n1", Disks: []fleet.WipeDisk{{Serial: "s1"}}}
+	provider := fleet.SSOProvider{Issuer: "a", ClientID: "x", NameClaim: "n", GroupsClaim: "g", Life: time.Hour}
 	for want, c := range map[string]struct {
 		state  fleet.State
 		paused []string
@@ -122,6 +123,9 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 		"samara rollout resume op; to end it: samara rollout abort op": {running, []string{"op"}},
 		"put node n1 into maintenance again":                           {finished(fleet.PurposeMaintenanceStart), nil},
 		"since op had stopped the cluster":                             {finished(fleet.PurposeClusterStop), nil},
+		"to end all logins: samara sso revoke": {
+			statetest.Apply(t, state, fleet.SetSSO{Provider: provider}), nil,
+		},
 		"pending wipe of node n1": {
 			statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{wipe}}), nil,
 		},
