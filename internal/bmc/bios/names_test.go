@@ -57,6 +57,8 @@ func TestRegistryHasOnlySettingsAndWhatAlwaysHolds(t *testing.T) {
 		{"AttributeName": "Delay", "Type": "Integer", "LowerBound": 0, "UpperBound": -1},
 		{"AttributeName": "Version", "Type": "String", "ReadOnly": true},
 		{"AttributeName": "Restore", "Type": "Boolean", "WriteOnly": true},
+		{"AttributeName": "NullKey", "Type": "Password"},
+		{"AttributeName": "SetupPassword", "Type": "Password", "WriteOnly": true},
 		{"AttributeName": "Other", "Type": "Boolean"}
 	], "Dependencies": [{"Dependency": {"MapToAttribute": "CStates", "MapToProperty": "ReadOnly", "MapToValue": true,
 		"MapFrom": [{"MapFromAttribute": "Restore", "MapFromProperty": "CurrentValue", "MapFromValue": true}]
@@ -68,7 +70,7 @@ func TestRegistryHasOnlySettingsAndWhatAlwaysHolds(t *testing.T) {
 	}))
 	want := `{"Bus":{"type":"Integer","read_only":true},` +
 		`"CStates":{"type":"Enumeration","values":["On","Off"],"lock":{"when":[[{}]]}},` +
-		`"Delay":{"type":"Integer","min":0},"Unlisted":{}}`
+		`"Delay":{"type":"Integer","min":0},"NullKey":{"type":"Password"},"Unlisted":{}}`
 	if string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -82,8 +82,8 @@ func Read(ctx context.Context, r *redfish.Session, registries *RegistryCache) (S
 		return State{}, err // without it, a password might be shown
 	}
 	maps.DeleteFunc(b.Settings, func(name, _ string) bool {
-		_, kept := b.Registry[name]
-		return b.Registry != nil && !kept
+		a, kept := b.Registry[name]
+		return b.Registry != nil && !kept || a.IsPassword()
 	})
 	return b, nil
 }
@@ -108,12 +108,15 @@ func newBIOS(present, next biosResource) State {
 	return b
 }
 
+// Hidden stands in the place of a value that must not be shown.
+const Hidden = "(hidden)"
+
 // ShownPending returns the pending settings, with a placeholder for each value that must not be shown.
 func (b State) ShownPending() map[string]string {
 	shown := map[string]string{}
 	for name, value := range b.pending {
 		if _, kept := b.Settings[name]; !kept || !isShown(name, value) {
-			value = "(hidden)"
+			value = Hidden
 		}
 		shown[cmp.Or(phrase.Cut(phrase.OneLine(name), fleet.MaxBaselineText), "?")] = value
 	}

@@ -16,16 +16,18 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/redfish"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// A Registry is what a BMC's attribute registry allows for each BIOS setting, by name.
+// A Registry is what a BMC's attribute registry allows for each BIOS setting, by name. It also has the
+// passwords that their names do not give away, although those are never among the settings of a machine.
 type Registry map[string]Attribute
 
 // An Attribute is one entry of a Registry.
 type Attribute struct {
-	Type     string   `json:"type,omitempty"` // Enumeration, String, Integer or Boolean
+	Type     string   `json:"type,omitempty"` // Enumeration, String, Integer, Boolean or Password
 	ReadOnly bool     `json:"read_only,omitempty"`
 	Values   []string `json:"values,omitempty"` // Only an enumeration has these.
 	Lock     Lock     `json:"lock,omitzero"`
@@ -33,6 +35,23 @@ type Attribute struct {
 	// Min and Max bound an integer, or the length of a string.
 	Min *int64 `json:"min,omitempty"`
 	Max *int64 `json:"max,omitempty"`
+}
+
+// IsPassword reports whether the registry calls a setting a password. WriteOnly is no sign of that: it means that a
+// setting reverts after it was applied, and HPE uses it for actions such as RestoreDefaults.
+func (a Attribute) IsPassword() bool { return a.Type == passwordType }
+
+const passwordType = "Password"
+
+// Passwords returns the names of the passwords in r, sorted.
+func (r Registry) Passwords() (names []string) {
+	for name, a := range r {
+		if a.IsPassword() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // Check returns why a BIOS setting cannot be given a value, or nil. A nil Registry allows everything.
@@ -105,8 +124,11 @@ type registryEntry struct {
 // maxValues bounds the values of an enumeration. Of one with more, all values are allowed.
 const maxValues = 512
 
-// registryFor returns the entries for settings, or nil if f is empty. It leaves out secrets, what identifies a machine,
-// and read-only texts: those describe parts and their firmware, and are no settings.
+// maxPasswords bounds the passwords of a Registry. Those of Dell, Supermicro and NVIDIA have four.
+const maxPasswords = 32
+
+// registryFor returns the entries for settings and for passwords, or nil if f is empty. It leaves out other secrets,
+// what identifies a machine, and read-only texts: those describe parts and their firmware, and are no settings.
 func (f registryFile) registryFor(settings map[string]string) Registry {
 	if len(f.RegistryEntries.Attributes) == 0 {
 		return nil
@@ -141,11 +163,26 @@ func (f registryFile) registryFor(settings map[string]string) Registry {
 			r[name] = a
 		}
 	}
+	for _, name := range f.passwords() {
+		r[name] = Attribute{Type: passwordType}
+	}
 	return r
 }
 
+// passwords returns the passwords that their names do not give away. Most BMCs list them with the value null, as the
+// schema demands, so they are not among the settings.
+func (f registryFile) passwords() (names []string) {
+	for _, e := range f.RegistryEntries.Attributes {
+		name := e.AttributeName
+		if e.Type == passwordType && name != "" && isPlainText(name) && !fleet.IsSecretBIOSSetting(name) {
+			names = append(names, name)
+		}
+	}
+	return names[:min(len(names), maxPasswords)]
+}
+
 func (e registryEntry) isPrivate() bool {
-	return e.Type == "Password" || e.WriteOnly || e.IsSystemUniqueProperty
+	return e.Type == passwordType || e.WriteOnly || e.IsSystemUniqueProperty
 }
 
 // usesDisplayNames reports whether settings have ValueDisplayName in place of ValueName, as those of Supermicro do.

@@ -92,8 +92,11 @@ func TestHardwareHasBIOSSettingsWithoutSecrets(t *testing.T) {
 			"TpmSecurity": "Enabled",
 		}
 		pending := map[string]string{redfish.Delay: "90", "SetupKey": "(hidden)"}
-		if !maps.Equal(h.Settings, settings) || !maps.Equal(h.Pending, pending) || len(h.Registry) != len(settings) {
+		if !maps.Equal(h.Settings, settings) || !maps.Equal(h.Pending, pending) || len(h.Registry) != len(settings)+1 {
 			t.Errorf("got %+v, want the settings %v, each in the registry, and pending %v", h, settings, pending)
+		}
+		if got := h.Registry.Passwords(); !slices.Equal(got, []string{"SetupKey"}) {
+			t.Errorf("the registry has the passwords %q, want SetupKey", got)
 		}
 		if got := h.Registry[redfish.SMT].Values; !slices.Equal(got, []string{"Enabled", "Disabled"}) {
 			t.Errorf("the registry allows %q for SMT", got)
@@ -305,7 +308,8 @@ func TestEqualMachinesShareOneReadingOfTheRegistry(t *testing.T) {
 			m.BMC.Address = m.BMC.Address.Next()
 		}
 		wait.Go(func() {
-			if h, err := Read(t.Context(), s, &registries, m, BIOSOnly); err != nil || len(h.Registry) != len(h.Settings) {
+			h, err := Read(t.Context(), s, &registries, m, BIOSOnly)
+			if err != nil || len(h.Registry) != len(h.Settings)+len(h.Registry.Passwords()) {
 				t.Errorf("got %+v, %v", h, err)
 			}
 		})
