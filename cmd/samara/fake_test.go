@@ -426,6 +426,7 @@ func (m *fakeController) server() *api.Server {
 	changer := &api.Changer{
 		Store:       m,
 		View:        view,
+		Inventory:   readings,
 		CheckFormat: func(context.Context, fleet.Entry) error { return nil },
 		Writable:    func() error { return nil },
 	}
@@ -463,14 +464,14 @@ func (m *fakeController) server() *api.Server {
 		&api.PackageHandler{View: view, OpenRoot: m.OpenRoot},
 		api.PowerPlanHandler{View: view},
 		api.ProblemHandler{Changer: changer, View: view},
-		api.ProfileHandler{},
+		api.ProfileHandler{Inventory: readings},
 		api.PruneHandler{Changer: changer, View: view, SharedBytes: func([]fleet.Blob) int64 { return 0 }},
 		api.RolloutHandler{Store: m, Changer: changer, View: view, Events: log},
 		api.SecretHandler{Changer: changer},
 		api.SessionHandler{Sessions: sessions, Events: log, Controllers: m.List},
 		api.SSOHandler{Changer: changer, SSO: provider, Controllers: m.List},
 		api.UserHandler{Store: m, Changer: changer, Authority: authorityOf},
-		&api.WatchHandler{Store: m},
+		&api.WatchHandler{Store: m, Inventory: readings},
 		api.WebhookHandler{Changer: changer, Notifier: notifier},
 		api.WipeHandler{Changer: changer, View: view},
 	)

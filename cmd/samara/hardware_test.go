@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/bmc/hwinventory"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/inventory"
@@ -29,7 +30,7 @@ func (m *fakeController) withServers(latest map[string]fleet.Boot) map[string]fl
 }
 
 // readServer returns what the BMC of a node answers. j2 has an older BIOS, j3 another BIOS setting, j4 a pending one,
-// and that of j5 fails.
+// and that of j5 fails. The registry of k1 calls SetupKey a password, and k2 shows its value without a registry.
 func readServer(node string) (hwinventory.Hardware, error) {
 	h := hwinventory.Hardware{
 		Parts: []fleet.Part{
@@ -48,6 +49,10 @@ func readServer(node string) (hwinventory.Hardware, error) {
 		h.Pending = map[string]string{"LogicalProc": "On"}
 	case "j5":
 		return hwinventory.Hardware{}, errors.New("the BMC does not answer")
+	case "k1":
+		h.Registry = bios.Registry{"SetupKey": {Type: "Password"}, "LogicalProc": {Type: "Enumeration"}}
+	case "k2":
+		h.Settings["SetupKey"], h.Pending = "sesame", map[string]string{"SetupKey": "sesame2"}
 	}
 	return h, nil
 }

@@ -79,7 +79,8 @@ type Cluster struct {
 	Observed Observer
 }
 
-// An Observer returns which nodes have a value in a field that isObserved, or why none can have it.
+// An Observer returns which nodes have a value in a field that isObserved, or why none can have it. It is also
+// asked about the BIOS settings of baselines. Only fleet.ErrForbidden counts then, and means that one is a password.
 type Observer = func(field, value string) (has func(node string) bool, err error)
 
 // Parse reads a selection. Its error wraps hostlist.ErrSyntax, or fleet.ErrInvalid for what cannot be the name of a node.

@@ -1,6 +1,7 @@
 package selection
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -82,6 +83,11 @@ func (v *view) holds(c condition) (func(*fleet.Node) bool, error) {
 	if isObserved(c.field) {
 		has, err := v.observed(c.field, c.value)
 		return func(n *fleet.Node) bool { return has(n.Name) }, err
+	}
+	if strings.HasPrefix(c.field, "bios.") && v.observed != nil { // the condition would confirm a guess at a password
+		if _, err := v.observed(c.field, c.value); errors.Is(err, fleet.ErrForbidden) {
+			return nil, err
+		}
 	}
 	return c.isValueOf, nil
 }

@@ -59,7 +59,7 @@ func DescribeStored(parts []string) []string { return difference.DescribeStored(
 // describeChange returns what a command changed between two states, as the author of r may see it. The zero Edit stands
 // for a command that is not known.
 func (ch *Changer) describeChange(r *Request, o EditOptions, command fleet.Command, before, after fleet.State) Change {
-	by := difference.Comparer{Before: before, After: after, MaskSecrets: !r.may(operators)}
+	by := difference.Comparer{Before: before, After: after, MaskSecrets: !r.may(operators), Inventory: ch.Inventory}
 	var refs []fleet.Ref
 	switch command := command.(type) {
 	case fleet.DeleteUser:

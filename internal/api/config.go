@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -115,18 +116,26 @@ func (h ConfigHandler) configuration(ctx context.Context, r *Request, _ None) (C
 	}
 	cluster, _ := state.Cluster()
 	c := Configuration{Revision: state.Revision(), Nodes: []fleet.Node{}, Profiles: []fleet.Profile{}, Networks: []fleet.Network{}, Cluster: cluster.Settings()}
-	secrets := func(kind, name string, s fleet.Settings) {
-		for _, field := range nodestate.SecretsOf(s) {
-			c.Secrets = append(c.Secrets, SecretRef{kind, name, field})
+	var passwords []string // of a BIOS; earlier clients would take them for those of BMCs in c.Secrets
+	secrets := func(o fleet.Object) {
+		ref := o.Ref()
+		for _, field := range nodestate.SecretsOf(*o.Settings()) {
+			c.Secrets = append(c.Secrets, SecretRef{ref.Kind, ref.Name, field})
+		}
+		for _, field := range h.Changer.Inventory.HidePasswords(o) {
+			passwords = append(passwords, fmt.Sprintf("%+q of %s", field, ref))
 		}
 	}
 	for p := range state.Profiles() {
-		secrets(fleet.ObjectProfile, p.Name, p.Settings)
+		secrets(fleet.Object{Profile: &p})
 		c.Profiles = append(c.Profiles, p.WithoutSecrets())
 	}
 	for n := range state.Nodes() {
-		secrets(fleet.ObjectNode, n.Name, n.Settings)
+		secrets(fleet.Object{Node: &n})
 		c.Nodes = append(c.Nodes, n.WithoutSecrets())
+	}
+	if len(passwords) > 0 {
+		r.warnings = append(r.warnings, "BIOS passwords are left out: "+phrase.List(passwords, 5))
 	}
 	for n := range state.Networks() {
 		c.Networks = append(c.Networks, n)

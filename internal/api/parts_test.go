@@ -97,14 +97,16 @@ func (p parts) newServer() *testServer {
 		BannedPeers:   m.BannedPeers,
 		Jobs:          func() scheduler.JobReport { return m.jobs },
 	})
-	changer := &Changer{Store: store, View: view, CheckFormat: p.CheckFormat, Writable: p.Writable}
+	changer := &Changer{
+		Store: store, View: view, Inventory: p.Inventory, CheckFormat: p.CheckFormat, Writable: p.Writable,
+	}
 	s := &testServer{
 		view:     view,
 		changer:  changer,
 		status:   StatusHandler{View: view, Swarms: m, Controllers: list, Own: m.Status},
 		ranges:   &RangeHandler{OpenRoot: p.OpenRoot, OnSent: p.OnSent, Logger: p.Logger},
 		overview: &OverviewHandler{Store: store, View: view, Inventory: p.Inventory, Swarms: m, Controllers: list},
-		watch:    &WatchHandler{Store: store},
+		watch:    &WatchHandler{Store: store, Inventory: p.Inventory},
 	}
 	s.metrics = &MetricsHandler{
 		Store:      store,
@@ -136,7 +138,7 @@ func (p parts) newServer() *testServer {
 		&PackageHandler{View: view, OpenRoot: p.OpenRoot},
 		PowerPlanHandler{View: view},
 		ProblemHandler{Changer: changer, View: view},
-		ProfileHandler{},
+		ProfileHandler{Inventory: p.Inventory},
 		PruneHandler{Changer: changer, View: view, SharedBytes: func([]fleet.Blob) int64 { return 0 }},
 		RolloutHandler{Store: store, Changer: changer, View: view, Events: p.Events, ImageMap: mapOfAll},
 		SecretHandler{Changer: changer},

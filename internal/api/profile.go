@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/form"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -34,7 +35,9 @@ var (
 )
 
 // A ProfileHandler serves profiles and networks, and the forms with which the dashboard edits objects.
-type ProfileHandler struct{}
+type ProfileHandler struct {
+	Inventory *inventory.Store // may be nil
+}
 
 // Routes implements Handler.
 func (h ProfileHandler) Routes() []Route {
@@ -55,14 +58,15 @@ type ProfileView struct {
 	Stored  []string `json:"stored,omitempty"`  // the settings that are not applied; lists do not have them
 }
 
-func viewProfile(p fleet.Profile) ProfileView {
-	return ProfileView{Profile: p.WithoutSecrets(), Secrets: nodestate.SecretsOf(p.Settings)}
+func (h ProfileHandler) viewProfile(p fleet.Profile) ProfileView {
+	passwords := h.Inventory.HidePasswords(fleet.Object{Profile: &p})
+	return ProfileView{Profile: p.WithoutSecrets(), Secrets: append(nodestate.SecretsOf(p.Settings), passwords...)}
 }
 
 func (h ProfileHandler) listProfiles(_ context.Context, r *Request, _ None) ([]ProfileView, error) {
 	views := []ProfileView{}
 	for p := range r.State.Profiles() {
-		views = append(views, viewProfile(p))
+		views = append(views, h.viewProfile(p))
 	}
 	return views, nil
 }
@@ -73,7 +77,7 @@ func (h ProfileHandler) profile(_ context.Context, r *Request, _ None) (ProfileV
 	if !ok {
 		return ProfileView{}, fmt.Errorf("profile %q: %w", name, fleet.ErrNotFound)
 	}
-	view := viewProfile(p)
+	view := h.viewProfile(p)
 	view.Stored = difference.StoredParts(r.State, p.Settings, p.Values())
 	return view, nil
 }
@@ -112,7 +116,7 @@ func (h ProfileHandler) form(ctx context.Context, r *Request, _ None) (form.Form
 	if err != nil {
 		return form.Form{}, err
 	}
-	return form.New(r.State, kind, names)
+	return form.New(r.State, h.Inventory, kind, names)
 }
 
 func (h ProfileHandler) usage(_ context.Context, r *Request, _ None) (form.Usage, error) {

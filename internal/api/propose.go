@@ -13,12 +13,15 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
 // A Changer checks the changes that requests ask for, commits them, and describes them. Handlers share one.
 type Changer struct {
 	Store Store
 	View  *monitor.View
+	// Inventory knows which BIOS settings are passwords. It may be nil.
+	Inventory *inventory.Store
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
 	CheckFormat func(context.Context, fleet.Entry) error
 	// Writable returns why this controller cannot store changes, such as a full disk.
@@ -176,6 +179,10 @@ func (ch *Changer) propose(
 		}
 		conditions = append(conditions, condition)
 	}
+	c, biosWarnings, err := ch.checkBIOS(r, o, c)
+	if err != nil {
+		return Change{}, err
+	}
 	entry := r.ownEntry(c, conditions...)
 	entry.Message = o.Undo.Message(entry.Message)
 	if edit, ok := c.(fleet.Edit); ok && o.Manager != "" {
@@ -186,6 +193,7 @@ func (ch *Changer) propose(
 	if err != nil {
 		return Change{}, err
 	}
+	checked.Warnings = append(checked.Warnings, biosWarnings...)
 	entry, c = checked.Entry, checked.Entry.Command
 	if !r.DryRun {
 		if unguarded {
@@ -227,6 +235,16 @@ func checkEncoding(e fleet.Entry) error {
 	_, e = nodesecrets.Split(e)
 	_, err := fleet.EncodeEntry(e, fleet.Format)
 	return err
+}
+
+// checkBIOS is inventory.Store.CheckEdit for any command.
+func (ch *Changer) checkBIOS(r *Request, o EditOptions, c fleet.Command) (fleet.Command, []string, error) {
+	edit, isEdit := c.(fleet.Edit)
+	if !isEdit {
+		return c, nil, nil
+	}
+	from := inventory.EditOrigin{Undoes: o.Restores || o.Reverts, ReadsSecrets: r.may(operators)}
+	return ch.Inventory.CheckEdit(r.State, edit, from)
 }
 
 // prepared calls o.Prepare and o.StoreContents, unless the state refuses the entry. It returns the entry with the

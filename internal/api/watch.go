@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
 var getWatch = RawEndpoint[WatchLine]{route: "GET /v1/watch", allow: viewers, query: []Parameter{AfterParam},
@@ -23,7 +24,8 @@ var getWatch = RawEndpoint[WatchLine]{route: "GET /v1/watch", allow: viewers, qu
 
 // A WatchHandler sends the changes of the configuration as they happen.
 type WatchHandler struct {
-	Store Store
+	Store     Store
+	Inventory *inventory.Store // may be nil
 
 	heartbeat time.Duration // 0 is watchHeartbeat
 	feed      watchCache
@@ -83,7 +85,7 @@ func (h *WatchHandler) watch(w http.ResponseWriter, r *Request) error {
 		if err != nil {
 			return lines.send(WatchLine{Revision: before.Revision(), Changed: []Difference{}, Error: encodeError(err)})
 		}
-		line, changed, err := h.feed.line(before, after)
+		line, changed, err := h.feed.line(before, after, h.Inventory)
 		if err != nil {
 			return err
 		}
@@ -157,7 +159,9 @@ type step struct {
 }
 
 // line returns what differs between two states as a WatchLine in JSON with its end, and whether anything does.
-func (f *watchCache) line(before, after fleet.State) (line []byte, changed bool, err error) {
+func (f *watchCache) line(
+	before, after fleet.State, machines *inventory.Store,
+) (line []byte, changed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	from, to := before.Revision(), after.Revision()
@@ -166,7 +170,7 @@ func (f *watchCache) line(before, after fleet.State) (line []byte, changed bool,
 			return s.line, s.changed, nil
 		}
 	}
-	all := difference.Between(before, after)
+	all := difference.Between(before, after, machines)
 	b, err := json.Marshal(WatchLine{Revision: to, Changed: all})
 	if err != nil {
 		return nil, false, fmt.Errorf("encode line: %w", err)

@@ -206,7 +206,7 @@ func TestChangesBetweenAnyTwoStates(t *testing.T) {
 		fleet.Delete(fleet.ObjectNode, "n1"))
 	after := rig.State()
 	var got []string
-	for _, d := range difference.Between(before, after) {
+	for _, d := range difference.Between(before, after, nil) {
 		got = append(got, fmt.Sprintf("%s %s %s %d", d.Action, d.Kind, d.Name, min(len(d.Fields), 1)))
 	}
 	want := []string{"set cluster test 1", "add controller head2 1", "add network a 1", "set image debian 1", "delete image debian:1 0", "add image debian:2 1",
@@ -214,15 +214,15 @@ func TestChangesBetweenAnyTwoStates(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("changesBetween (-want +got):\n%s", diff)
 	}
-	if d := difference.Between(after, after); d == nil || len(d) != 0 {
+	if d := difference.Between(after, after, nil); d == nil || len(d) != 0 {
 		t.Errorf("changesBetween a state and itself: %#v, want an empty list", d)
 	}
-	for _, d := range difference.Between(fleet.State{}, after) {
+	for _, d := range difference.Between(fleet.State{}, after, nil) {
 		if d.Action != "add" {
 			t.Errorf("from nothing: %+v", d)
 		}
 	}
-	for _, d := range difference.Between(after, fleet.State{}) {
+	for _, d := range difference.Between(after, fleet.State{}, nil) {
 		if d.Action != "delete" {
 			t.Errorf("to nothing: %+v", d)
 		}
@@ -253,7 +253,7 @@ func BenchmarkChangesBetween(b *testing.B) {
 	apply(fleet.Put(fleet.Node{Name: "n05000", Settings: fleet.Settings{Rack: rack}}))
 	b.ReportAllocs()
 	for b.Loop() {
-		if n := len(difference.Between(before, state)); n != 1 {
+		if n := len(difference.Between(before, state, nil)); n != 1 {
 			b.Fatalf("%d changes", n)
 		}
 	}

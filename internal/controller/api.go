@@ -35,6 +35,7 @@ func (s *services) openHandlers() []api.Handler {
 	changer := &api.Changer{
 		Store:          store,
 		View:           view,
+		Inventory:      s.inventory,
 		CheckFormat:    store.CheckFormat,
 		Writable:       store.Ready,
 		OverlayContent: s.overlays.Content,
@@ -74,7 +75,7 @@ func (s *services) openHandlers() []api.Handler {
 		&api.PackageHandler{View: view, OpenRoot: s.blobs.OpenRoot},
 		api.PowerPlanHandler{View: view},
 		api.ProblemHandler{Changer: changer, View: view},
-		api.ProfileHandler{},
+		api.ProfileHandler{Inventory: s.inventory},
 		api.PruneHandler{Changer: changer, View: view, Started: s.health.started, SharedBytes: s.blobStore.SharedBytes},
 		api.RolloutHandler{
 			Store:    store,
@@ -91,7 +92,7 @@ func (s *services) openHandlers() []api.Handler {
 		api.SSOHandler{Changer: changer, SSO: s.sso, Controllers: list},
 		api.SumsHandler{PieceSums: s.blobs.PieceSums, RootSums: s.blobStore.EncodedRootSums, ImageMap: s.blobs.Map},
 		api.UserHandler{Store: store, Changer: changer, Authority: authority},
-		&api.WatchHandler{Store: store},
+		&api.WatchHandler{Store: store, Inventory: s.inventory},
 		api.WebhookHandler{Changer: changer, Notifier: s.notifier, Self: s.me.ID},
 		api.WipeHandler{Changer: changer, View: view},
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/pending"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydiff"
@@ -47,6 +48,23 @@ type Field struct {
 	Needs string `json:"needs,omitempty"` // what applies it to a running node: refresh or reboot; "" is nothing
 }
 
+// anotherSecret stands for a secret that has replaced a different one.
+const anotherSecret = "(another secret)"
+
+// masked returns f with placeholders for its values, which differ.
+func (f Field) masked() Field {
+	mask := fleet.Secret(nil).String()
+	switch {
+	case f.Was == "":
+		f.Is = mask
+	case f.Is == "":
+		f.Was = mask
+	default:
+		f.Was, f.Is = mask, anotherSecret
+	}
+	return f
+}
+
 // Kinds are the kinds of objects, in the order of differences.
 var Kinds = []string{
 	fleet.ObjectCluster, "controller", fleet.ObjectNetwork, "image", fleet.ObjectOverlay, fleet.ObjectSecret,
@@ -58,6 +76,9 @@ type Comparer struct {
 	Before, After fleet.State
 	MaskSecrets   bool // do not reveal in effects whether two secrets are equal
 
+	// Inventory knows which BIOS settings are passwords, whose values are not shown. If it is nil, none are.
+	Inventory *inventory.Store
+
 	known     map[string]fleet.Field // by path
 	stored    map[string]bool        // settings that are not applied; see fleet.State.UnappliedPart
 	old, next []fieldValue           // buffers
@@ -68,8 +89,8 @@ type Comparer struct {
 type fieldValue struct{ path, value string }
 
 // Between returns how all objects differ between two states. The result is not nil.
-func Between(before, after fleet.State) []Difference {
-	c := Comparer{Before: before, After: after}
+func Between(before, after fleet.State, machines *inventory.Store) []Difference {
+	c := Comparer{Before: before, After: after, Inventory: machines}
 	return c.Differences(c.Changed())
 }
 
@@ -301,7 +322,7 @@ func (c *Comparer) fields(before, after any, secrets bool) []Field {
 	if secrets && oldBMC != nil && newBMC != nil && len(oldBMC.Password) > 0 && len(newBMC.Password) > 0 && !bytes.Equal(oldBMC.Password, newBMC.Password) {
 		for i := range c.next {
 			if c.next[i].path == nodestate.PasswordPath {
-				c.next[i].value = "(another secret)"
+				c.next[i].value = anotherSecret
 			}
 		}
 	}
@@ -325,6 +346,9 @@ func (c *Comparer) fields(before, after any, secrets bool) []Field {
 		if f.Was != f.Is {
 			if newBMC != nil { // only nodes and profiles have needs
 				f.Needs = c.needsOf(f, before, after)
+				if c.Inventory.HidesField(after.(fleet.Object).Ref(), f.Name) {
+					f = f.masked()
+				}
 			}
 			out = append(out, f)
 		}

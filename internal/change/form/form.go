@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/fieldtag"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -105,8 +106,9 @@ func suggestions(s fleet.State) map[string][]string {
 	return all
 }
 
-// New returns the form of the objects with some names, or without names that of a new object.
-func New(s fleet.State, kind string, names []string) (Form, error) {
+// New returns the form of the objects with some names, or without names that of a new object. machines knows which
+// BIOS settings are passwords, and may be nil.
+func New(s fleet.State, machines *inventory.Store, kind string, names []string) (Form, error) {
 	form := Form{Revision: s.Revision(), Objects: len(names)}
 	suggested, keys, titles := suggestions(s), fieldtag.ByPath("heading"), map[string]string{}
 	if kind != fleet.ObjectNetwork {
@@ -143,9 +145,24 @@ func New(s fleet.State, kind string, names []string) (Form, error) {
 		if 0 < v.Set && v.Set < len(names) {
 			v.Mixed, v.Value, v.Items = true, "", nil
 		}
+		isPassword := func(name string) bool { return machines.HidesField(fleet.Ref{Kind: kind, Name: name}, path) }
+		if slices.ContainsFunc(names, isPassword) {
+			v.mask()
+		}
 		form.Values = append(form.Values, v)
 	}
 	return form, nil
+}
+
+// mask replaces the values in v with the mask of secrets.
+func (v *SharedValue) mask() {
+	mask := fleet.Secret(nil).String()
+	if v.Value != "" {
+		v.Value = mask
+	}
+	for i := range v.Inherited {
+		v.Inherited[i].Value = mask
+	}
 }
 
 // A collector merges the values of objects, by path.

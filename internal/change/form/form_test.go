@@ -46,7 +46,7 @@ func site(t *testing.T) fleet.State {
 func TestFieldsHaveLabelsAndGroups(t *testing.T) {
 	got := map[string]string{}
 	for _, kind := range []string{fleet.ObjectNetwork, fleet.ObjectNode} {
-		form, err := New(site(t), kind, nil)
+		form, err := New(site(t), nil, kind, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,13 +95,13 @@ func TestFormsHaveOwnAndInheritedValues(t *testing.T) {
 		"a network's list": {"network", "ib", "dns",
 			`"set":1,"value":"10.9.0.1 10.9.0.2","items":["10.9.0.1","10.9.0.2"]`},
 	} {
-		form, err := New(s, x.kind, strings.Fields(x.names))
+		form, err := New(s, nil, x.kind, strings.Fields(x.names))
 		encoded, _ := json.Marshal(form.Values)
 		if want := `{"path":"` + x.path + `",` + x.want + `}`; err != nil || !strings.Contains(string(encoded), want) {
 			t.Errorf("%s: got %s, %v; want %s", phrase, encoded, err, want)
 		}
 	}
-	if _, err := New(s, "node", []string{"n1", "n9"}); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := New(s, nil, "node", []string{"n1", "n9"}); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("a node that does not exist: got %v", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 )
 
@@ -59,6 +60,7 @@ func assess(state fleet.State, machines Machines) *Assessment {
 		isReadable        bool
 		agent, bmc        *shared[partList]
 		settings          *shared[map[string]string]
+		registry          *shared[bios.Registry]
 	}
 	results, resolve := map[comparison]Differences{}, state.Resolver()
 	nodes, unread, differing := map[string]int{}, map[string]int{}, map[string][]string{} // by the list of profiles
@@ -72,7 +74,7 @@ func assess(state fleet.State, machines Machines) *Assessment {
 		}
 		n, _ := resolve(own.Name)
 		profiles := strings.Join(own.Profiles, ",")
-		c := comparison{profiles, "", IsReadable(n.BMC), m.Agent.parts, m.BMC.parts, m.BMC.settings}
+		c := comparison{profiles, "", IsReadable(n.BMC), m.Agent.parts, m.BMC.parts, m.BMC.settings, m.BMC.registry}
 		if len(own.Firmware)+len(own.BIOS) > 0 {
 			c.baseline = "node " + own.Name
 		}

@@ -137,6 +137,8 @@ func (m Machine) CheckBIOS(want map[string]string, isReadable bool) (all Differe
 		have, exists := settings[name]
 		d := Difference{Setting: SettingBIOS, Name: name, Want: value, Have: have}
 		switch {
+		case m.isPassword(name):
+			d.Want, d.Unknown = bios.Hidden, "it is a password; remove it from the baseline, and change it in the BIOS"
 		case exists && have == value:
 			continue
 		case exists:

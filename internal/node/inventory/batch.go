@@ -23,6 +23,8 @@ type Batch struct {
 	Settings   map[string]map[string]string `json:"settings,omitempty"`
 	Registries map[string]bios.Registry     `json:"registries,omitempty"`
 	Contacts   map[string]contact           `json:"contacts,omitempty"`
+
+	Passwords []string `json:"password_names,omitempty"` // all BIOS settings that are known to be passwords
 }
 
 // A record is a reading with the keys of its shared values in a Batch.
@@ -103,7 +105,7 @@ func (s *Store) Since(changes uint64) (_ Batch, next uint64) {
 		changed, next = changed[:batchSize], min(next, changed[batchSize-1].change)
 	}
 	b := batchOf(changed)
-	b.Contacts = contacts
+	b.Contacts, b.Passwords = contacts, s.knownPasswords()
 	return b, next
 }
 
@@ -111,6 +113,7 @@ func (s *Store) Since(changes uint64) (_ Batch, next uint64) {
 func (s *Store) Merge(b Batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.learnPasswords(b.Passwords)
 	for key, c := range b.Contacts {
 		s.mergeContact(key, c)
 	}
@@ -140,7 +143,7 @@ func (s *Store) Save(w io.Writer, cluster string) error {
 		}
 	}
 	contacts, _ := s.contactsAfter(0)
-	return out.Encode(savedBatch{cluster, Batch{Contacts: contacts}})
+	return out.Encode(savedBatch{cluster, Batch{Contacts: contacts, Passwords: s.knownPasswords()}})
 }
 
 // Load merges what Save has written for the cluster with an ID. After an error, it keeps what it has read until then.

@@ -13,7 +13,11 @@ import (
 )
 
 // A Machine is the readings of one node. A reading that was never made is zero.
-type Machine struct{ Agent, BMC Reading }
+type Machine struct {
+	Agent, BMC Reading
+
+	passwords []string // Store.passwords
+}
 
 // Machines returns the machine of a node. A nil function knows none.
 type Machines func(node string) Machine

@@ -13,6 +13,10 @@ import (
 // Observed returns which nodes have a value in a field of selections, or nil if the field is not about machines.
 // A name that no machine has is an error, because "!=" with a mistyped name would select all nodes.
 func (s *Store) Observed(field, value string) (func(node string) bool, error) {
+	if name, ok := biosSettingAt(field); ok && slices.Contains(s.knownPasswords(), name) {
+		return nil, fmt.Errorf("a condition on the BIOS setting %.80q is %w, since it is a password; leave it out",
+			name, fleet.ErrForbidden)
+	}
 	field = strings.ReplaceAll(field, `"`, "") // in the paths of settings, a name with a dot or a blank is in quotes
 	if name, ok := strings.CutPrefix(field, "found.bios."); ok {
 		var err error

@@ -37,6 +37,8 @@ type Store struct {
 	changes  uint64 // counts the readings that were stored
 	version  uint64 // counts those with new facts
 
+	passwords []string // the BIOS settings that some registry has called passwords; sorted, and never modified
+
 	assessing sync.Mutex
 	assessed  atomic.Pointer[Assessment]
 }
@@ -61,10 +63,11 @@ func (s *Store) Machine(node string) Machine {
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	m := Machine{passwords: s.passwords}
 	if e := s.machines[node]; e != nil {
-		return e.Machine
+		m.Agent, m.BMC = e.Agent, e.BMC
 	}
-	return Machine{}
+	return m
 }
 
 // hasMachine reports whether any machine passes a test. A nil Store has none.
@@ -117,6 +120,8 @@ func (s *Store) entryOf(node string) *entry {
 
 // put stores a reading. The caller holds s.mu.
 func (s *Store) put(r Reading) {
+	s.learnPasswords(r.registry.get().Passwords())
+	r = s.withoutPasswords(r)
 	e := s.entryOf(r.Node)
 	s.pools.intern(&r)
 	if !r.hasSameFacts(e.reading(r.Source)) {

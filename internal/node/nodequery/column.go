@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/bios"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -91,7 +92,10 @@ func (c Cluster) column(name string) (TableColumn, error) {
 			"or the path of a setting that is no secret, such as tags.role", fleet.ErrInvalid, name)
 	}
 	value := func(n *fleet.Node) string {
-		text, _ := n.Value(name)
+		text, isSet := n.Value(name)
+		if isSet && c.Machines.Of(n.Name).HidesField(name) {
+			return bios.Hidden
+		}
 		return text
 	}
 	return TableColumn{Name: name, Title: name, value: value}, nil

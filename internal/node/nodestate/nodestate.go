@@ -257,6 +257,11 @@ func (o Observations) View(n fleet.Node) NodeView {
 		Degraded: f.faults(o.now),
 		JobList:  o.jobsOf(f),
 	}
+	if len(n.BIOS) > 0 { // so that only these nodes are copied to the heap
+		shown := view.Node
+		view.Secrets = append(view.Secrets, o.inventory.HidePasswords(fleet.Object{Node: &shown})...)
+		view.Node = shown
+	}
 	for _, w := range f.warningsOf(o.now) {
 		view.Warnings = append(view.Warnings, w.Text)
 	}
