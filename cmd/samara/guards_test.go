@@ -22,7 +22,7 @@ var harmless = []string{
 	"image import", "image shell", "image exec", "context set", "context use", "context current",
 	"top", "problem silence", "problem unsilence", "problem silences", "node disks", "webhook test",
 	"dashboard", "inventory", "controller chrony", "cluster switches", "node logs", "doctor", "support-bundle",
-	"node identify", "node offenders", "node packages", "login", "kubernetes manifest",
+	"node identify", "node offenders", "node packages", "login", "kubernetes manifest", "sso logins",
 	"logout",         // ends only the user's own login
 	"ssh", "console", // what these do is typed by the user
 }

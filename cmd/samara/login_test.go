@@ -170,7 +170,7 @@ func TestOnePersonIsListedAndRevoked(t *testing.T) {
 
 	for _, line := range []string{
 		"node add x[1-2]", "problem silence node-silent --for 30d --reason quiet", "user add tom --role viewer",
-		"maintenance start x1 -m fan", "maintenance start x2 -m cables --at 7d",
+		"maintenance start x1 -m fan --detach", "maintenance start x2 -m cables --at 7d",
 	} {
 		r.run(r.mia, line, exitOK, "")
 	}
