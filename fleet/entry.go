@@ -114,6 +114,7 @@ var kinds = map[string]commandKind{
 	"secret.stage":       {18, StageNodeSecrets{}},
 	"node.secret.set":    {18, SetNodeSecrets{}},
 	"node.secret.change": {18, ChangeNodeSecret{}},
+	"sso.revoke-person":  {18, RevokeSSOPerson{}},
 }
 
 // Limits on an entry.

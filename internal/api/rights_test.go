@@ -235,6 +235,8 @@ func rights(t *testing.T) map[string]right {
 		{route: "POST /v1/sso", who: "admins", testedApart: true},
 		{route: "POST /v1/sso/groups", who: "admins", body: `{"group":"staff","role":"viewer"}`},
 		{route: "DELETE /v1/sso/groups/{group}", who: "admins", path: "/v1/sso/groups/staff"},
+		{route: "GET /v1/sso/logins", who: "viewers"},
+		{route: "POST /v1/sso/logins/revoke", who: "admins", body: `{"person":"mia@example.org"}`},
 		{route: "POST /v1/sso/revoke", who: "admins", path: "/v1/sso/revoke?dry_run=1"},
 		{route: "GET /v1/status", who: "viewers", limited: true},
 		{route: "GET /v1/table", who: "viewers", limited: true, path: "/v1/table?select=n1"},
