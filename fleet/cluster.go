@@ -42,7 +42,33 @@ type Cluster struct {
 	// While the keys are rotated, the old ones are accepted as well.
 	OldCA      []byte `json:"old_ca,omitempty"` // PEM: the CA signed by the one before, and that one
 	OldMeshKey Secret `json:"old_mesh_key,omitempty"`
+
+	HostKeyRotation HostKeyRotation `json:"host_key_rotation,omitzero" since:"18"`
+
+	// KubernetesSeed is the cluster's first HostKeySeed, once that was replaced. The passwords of nodes for k3s and RKE2
+	// are still derived from it, because their servers refuse a node whose password has changed.
+	KubernetesSeed Secret `json:"kubernetes_seed,omitempty" since:"18"`
 }
+
+// A HostKeyRotation is an unfinished replacement of the nodes' SSH host keys. While it lasts, the lists of known hosts
+// have the keys of both seeds. The zero value means that there is none.
+type HostKeyRotation struct {
+	Step     HostKeyStep `json:"step"`     // the last one: HostKeysStart or HostKeysSwitch
+	Revision Revision    `json:"revision"` // of that step
+	OldSeed  Secret      `json:"old_seed"` // sealed like Cluster.HostKeySeed, which is one of these two
+	NewSeed  Secret      `json:"new_seed"`
+}
+
+// A HostKeyStep is a step of a HostKeyRotation.
+type HostKeyStep string
+
+// The steps.
+const (
+	HostKeysStart  HostKeyStep = "start"  // the lists of known hosts get the new keys
+	HostKeysSwitch HostKeyStep = "switch" // nodes get the new keys when they boot
+	HostKeysFinish HostKeyStep = "finish" // the lists lose the old keys
+	HostKeysCancel HostKeyStep = "cancel" // in the place of the switch: the lists lose the new keys
+)
 
 // CAs returns the certificates of all CAs that the cluster accepts, in PEM. The first one issues certificates.
 func (c Cluster) CAs() []byte { return slices.Concat(c.CA, c.OldCA) }

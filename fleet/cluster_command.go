@@ -65,6 +65,8 @@ type RotateKeys struct {
 	OldCA   []byte `json:"old_ca"` // likewise
 	CAKey   Secret `json:"ca_key"`
 	MeshKey Secret `json:"mesh_key"`
+
+	HostKeySeed Secret `json:"host_key_seed,omitempty" since:"18"` // also starts a HostKeyRotation
 }
 
 // Kind implements Command.
@@ -91,7 +93,12 @@ func (c RotateKeys) apply(s State, a entryContext) (State, error) {
 	})
 	s.cluster = &cluster
 	s.operation = &Operation{Kind: "keys", Action: "rotate"}
-	return s, nil
+	if len(c.HostKeySeed) == 0 {
+		return s, nil
+	}
+	s, err := RotateHostKeys{Step: HostKeysStart, Seed: c.HostKeySeed}.apply(s, a)
+	s.operation = &Operation{Kind: "keys and host keys", Action: "rotate"}
+	return s, err
 }
 
 // RemoveOldKeys ends the rotation of the keys, and with it the certificates of users that the old CA signed.
@@ -113,4 +120,65 @@ func (RemoveOldKeys) apply(s State, a entryContext) (State, error) {
 	s = s.filterCertificates(func(one *Certificate) bool { return !one.OldCA })
 	s.operation = &Operation{Kind: "old keys", Action: "delete"}
 	return s, nil
+}
+
+// RotateHostKeys takes one step of a HostKeyRotation.
+type RotateHostKeys struct {
+	Step HostKeyStep `json:"step"`
+	Seed Secret      `json:"seed,omitempty"` // the new one, sealed; only for HostKeysStart
+}
+
+// Kind implements Command.
+func (RotateHostKeys) Kind() string { return "keys.host" }
+
+func (c RotateHostKeys) apply(s State, a entryContext) (State, error) {
+	if s.cluster == nil {
+		return s, errNoCluster()
+	}
+	if err := c.check(s.cluster.HostKeyRotation.Step); err != nil {
+		return s, err
+	}
+	cluster := *s.cluster
+	rotation := &cluster.HostKeyRotation
+	switch c.Step {
+	case HostKeysStart:
+		*rotation = HostKeyRotation{Step: c.Step, Revision: a.rev, OldSeed: cluster.HostKeySeed, NewSeed: c.Seed}
+	case HostKeysSwitch:
+		if len(cluster.KubernetesSeed) == 0 {
+			cluster.KubernetesSeed = cluster.HostKeySeed
+		}
+		cluster.HostKeySeed = rotation.NewSeed
+		rotation.Step, rotation.Revision = c.Step, a.rev
+	case HostKeysFinish, HostKeysCancel:
+		*rotation = HostKeyRotation{}
+	}
+	cluster.Revision = a.rev
+	s.cluster = &cluster
+	s.operation = &Operation{Kind: "host key rotation", Action: string(c.Step)}
+	return s, nil
+}
+
+// check returns why c is malformed, or cannot follow the last step of a rotation.
+func (c RotateHostKeys) check(last HostKeyStep) error {
+	const command = "samara cluster rotate-host-keys"
+	follows, known := map[HostKeyStep]HostKeyStep{
+		HostKeysStart: "", HostKeysSwitch: HostKeysStart, HostKeysCancel: HostKeysStart, HostKeysFinish: HostKeysSwitch,
+	}[c.Step]
+	var reason string
+	switch {
+	case !known:
+		return fmt.Errorf("%w step %.20q: want start, switch, finish or cancel", ErrInvalid, string(c.Step))
+	case (c.Step == HostKeysStart) != (len(c.Seed) > 0):
+		return fmt.Errorf("%w step %s: the start of a rotation needs a seed, and no other step has one", ErrInvalid, c.Step)
+	case follows == last:
+		return nil
+	case last == HostKeysStart:
+		reason = "one has started, and nodes still boot with the old keys; " +
+			"to go on: " + command + " --switch; to end it: " + command + " --cancel"
+	case last == HostKeysSwitch:
+		reason = "nodes already boot with the new keys of one; to end it: " + command + " --finish"
+	default:
+		reason = "none has started; to start one: " + command
+	}
+	return fmt.Errorf("%w step: cannot %s a rotation of the SSH host keys: %s", ErrInvalid, c.Step, reason)
 }
