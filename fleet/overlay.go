@@ -235,7 +235,8 @@ func (s State) Overlays() iter.Seq[Overlay] { return values(s.overlays) }
 // AllShippedOverlays returns the sorted names of the overlays that come with this release. New names begin with
 // "samara.", because a site may have an overlay of its own with a plain name such as "syslog".
 func AllShippedOverlays() []string {
-	all := slices.Concat(ShippedOverlays[:], []string{"samara.kdump", KubernetesOverlay, "samara.syslog"})
+	later := []string{"samara.kdump", "samara.known_hosts", KubernetesOverlay, "samara.syslog"}
+	all := slices.Concat(ShippedOverlays[:], later)
 	slices.Sort(all)
 	return all
 }

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
@@ -97,35 +98,110 @@ func HostFiles(
 		if !exists {
 			continue
 		}
-		n := newNode(s.State, resolved)
-		who := []string{n.id}
-		for _, name := range sortedKeys(n.NetDevs) {
-			d := n.NetDevs[name]
-			for _, ip := range [...]net.IP{d.Ipaddr, d.Ipaddr6} {
-				network := s.networkOf(ip)
-				if network.Name != "" {
-					who = append(who, ip.String())
-				}
-				if network.Domain != "" && d.primary {
-					who = orderedset.Add(who, n.id+"."+network.Domain)
-				}
-			}
-		}
-		owners := []string{n.id}
-		if former, ok := formerNames[n.id]; ok {
+		owners := []string{node}
+		if former, ok := formerNames[node]; ok {
 			owners = append(owners, former)
 		}
-		for _, owner := range owners {
-			for _, kind := range hostKeyTypes {
-				line, err := hostPublicKey(s.HostKeySeed, owner, kind)
-				if err != nil {
-					return "", "", err
-				}
-				keys.WriteString(strings.Join(who, ",") + " " + line + "\n")
-			}
+		if err := s.writeKnownHost(&keys, resolved, owners, hostPublicKey); err != nil {
+			return "", "", err
 		}
 	}
 	return names.String(), keys.String(), nil
+}
+
+// knownSeeds returns the seeds whose keys are in the lists of known hosts. The switch of a rotation does not change it.
+func (s *Site) knownSeeds() [][]byte {
+	if len(s.RotatingSeeds) > 0 {
+		return s.RotatingSeeds
+	}
+	return [][]byte{s.HostKeySeed}
+}
+
+// A keyFunc is hostPublicKey, with or without a cache.
+type keyFunc func(seed []byte, node, kind string) (string, error)
+
+// writeKnownHost writes the lines of ssh_known_hosts that accept the keys of some owners for a resolved node. ssh
+// accepts a host if any of its lines has the key (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT).
+func (s *Site) writeKnownHost(w *strings.Builder, resolved fleet.Node, owners []string, publicKey keyFunc) error {
+	patterns := s.hostPatterns(newNode(s.State, resolved))
+	for _, seed := range s.knownSeeds() {
+		for _, owner := range owners {
+			for _, kind := range hostKeyTypes {
+				key, err := publicKey(seed, owner, kind)
+				if err != nil {
+					return err
+				}
+				w.WriteString(patterns + " " + key + "\n")
+			}
+		}
+	}
+	return nil
+}
+
+// hostPatterns returns the names and addresses of a node, as the first field of ssh_known_hosts.
+func (s *Site) hostPatterns(n *Node) string {
+	who := []string{n.id}
+	for _, name := range sortedKeys(n.NetDevs) {
+		d := n.NetDevs[name]
+		for _, ip := range [...]net.IP{d.Ipaddr, d.Ipaddr6} {
+			network := s.networkOf(ip)
+			if network.Name != "" {
+				who = append(who, ip.String())
+			}
+			if network.Domain != "" && d.primary {
+				who = orderedset.Add(who, n.id+"."+network.Domain)
+			}
+		}
+	}
+	return strings.Join(who, ",")
+}
+
+// KnownHosts returns the lines for all nodes in ssh_known_hosts. It reads nothing of the node itself, so that all nodes
+// share one result, and public keys are no secret, so that the result is compressed.
+func (d *root) KnownHosts() (string, error) {
+	d.reads(inNodes)
+	d.reads(inChecking)
+	var lines strings.Builder
+	for n := range d.site.State.ResolveAll() {
+		owner := n.Name
+		if d.checking && d.shipped { // see keyOwner
+			owner = "checked"
+		}
+		if err := d.site.writeKnownHost(&lines, n, []string{owner}, d.site.publicKeys.derive); err != nil {
+			return "", err
+		}
+	}
+	if 2*lines.Len()/len(d.site.knownSeeds()) > maxOutput {
+		d.refuse(fmt.Sprintf("with the old and the new keys of a rotation, the list of known hosts has more than %d MiB, "+
+			"and nodes cannot boot; take the overlay off runtime_overlays", maxOutput>>20))
+	}
+	return lines.String(), nil
+}
+
+// A publicKeyCache keeps public host keys, so that a change of one node does not derive those of all nodes again. The
+// zero value is empty.
+type publicKeyCache map[hostKeyID]string
+
+type hostKeyID struct{ seed, node, kind string }
+
+// maxPublicKeys bounds a publicKeyCache, to more keys than fit into the output of a template.
+const maxPublicKeys = 200_000
+
+// derive is hostPublicKey with the cache.
+func (c *publicKeyCache) derive(seed []byte, node, kind string) (string, error) {
+	id := hostKeyID{string(seed), node, kind}
+	if key, known := (*c)[id]; known {
+		return key, nil
+	}
+	key, err := hostPublicKey(seed, node, kind)
+	if err != nil {
+		return "", err
+	}
+	if *c == nil || len(*c) >= maxPublicKeys {
+		*c = publicKeyCache{}
+	}
+	(*c)[id] = key
+	return key, nil
 }
 
 func hostPublicKey(seed []byte, node, kind string) (string, error) {

@@ -33,11 +33,16 @@ func (d *root) Kubernetes() (kubernetesWorker, error) {
 }
 
 // KubernetesPassword returns the password by which the server of k3s or RKE2 recognizes the node. Like the SSH host
-// keys, it is derived from the node's name, and so is the same at every boot.
+// keys, it is derived from the node's name, and so is the same at every boot. It stays when they are replaced.
 func (d *root) KubernetesPassword() (string, error) {
-	if d.reads(inSecrets); len(d.site.HostKeySeed) == 0 {
+	d.reads(inSecrets)
+	seed := d.site.KubernetesSeed
+	if len(seed) == 0 {
+		seed = d.site.HostKeySeed
+	}
+	if len(seed) == 0 {
 		return "", errors.New("this cluster has no secret for host keys")
 	}
-	password, err := hkdf.Key(sha256.New, d.site.HostKeySeed, nil, "kubernetes password "+d.reads(inName).id, 16)
+	password, err := hkdf.Key(sha256.New, seed, nil, "kubernetes password "+d.reads(inName).id, 16)
 	return hex.EncodeToString(password), err
 }

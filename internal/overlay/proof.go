@@ -117,7 +117,7 @@ func (s *Site) reduced(nodes, readers []string) *Site {
 }
 
 // namesOfAllNodes are the names with which a template reads other nodes. A template cannot compute a name.
-var namesOfAllNodes = [...]string{".AllNodes", ".HostNames"}
+var namesOfAllNodes = [...]string{".AllNodes", ".HostNames", ".KnownHosts"}
 
 // readersOfAllNodes returns the overlays of the site with a template that may fail because of another node. Those that
 // come with Samara fail only for the node that has the wrong value.

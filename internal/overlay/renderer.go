@@ -52,6 +52,8 @@ type Renderer struct {
 	layouts   map[string]knownLayout           // by node
 	excerpts  map[MissingFile]*rootfs.Tree     // of images, parsed
 	cached    int                              // bytes of the contents of all results
+
+	publicKeys publicKeyCache
 }
 
 // maxCached bounds Renderer.cached. A template that reads both its node's name and all nodes has a large result for
@@ -113,6 +115,7 @@ func NewRenderer() *Renderer {
 // SetSite sets what the next nodes are rendered from. It removes results that were of no use with the last two sites.
 func (r *Renderer) SetSite(s *Site) {
 	s.init()
+	s.publicKeys = &r.publicKeys
 	r.site, r.overlays, r.shapes, r.cached = s, map[string]layers{}, map[string][]Failure{}, 0
 	r.round++
 	if r.layouts == nil || len(r.layouts) > maxLayouts {
@@ -220,7 +223,7 @@ func (r *Renderer) overlay(name string) (layers, bool) {
 		return o, true
 	}
 	own, exists := r.site.State.Overlay(name)
-	shipped, ships := Shipped(r.site.State.OverlayVersion())[name]
+	shipped, ships := ShippedIn(r.site.State)[name]
 	if !exists && !ships {
 		return layers{}, false
 	}

@@ -5,6 +5,7 @@ import (
 	"embed"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"strings"
 	"sync"
@@ -24,6 +25,20 @@ var shippedFiles embed.FS
 
 // Shipped returns the overlays that come with Samara at an overlay version, by name.
 func Shipped(version int) map[string]fleet.Overlay { return shippedByVersion()[version] }
+
+// KnownHostsOverlay is the name of the shipped overlay with the host keys of all nodes.
+const KnownHostsOverlay = "samara.known_hosts"
+
+// ShippedIn returns the overlays that come with Samara and lie below those of a state, by name. A site's overlay
+// replaces KnownHostsOverlay as a whole: it may be older than the shipped one, and an upgrade must not change it.
+func ShippedIn(state fleet.State) map[string]fleet.Overlay {
+	all := Shipped(state.OverlayVersion())
+	if _, own := state.Overlay(KnownHostsOverlay); own {
+		all = maps.Clone(all)
+		delete(all, KnownHostsOverlay)
+	}
+	return all
+}
 
 var shippedByVersion = sync.OnceValue(func() map[int]map[string]fleet.Overlay {
 	all := map[int]map[string]fleet.Overlay{}

@@ -20,7 +20,11 @@ type Site struct {
 	State       fleet.State
 	Addresses   map[string]fleet.Addresses // by controller: where nodes of other networks reach it
 	Secrets     map[string][]byte          // by path
-	HostKeySeed []byte
+	HostKeySeed []byte                     // of the keys that nodes boot with
+	// RotatingSeeds are the old and the new seed during a fleet.HostKeyRotation, and otherwise nil.
+	RotatingSeeds [][]byte
+	// KubernetesSeed is that of fleet.Cluster; nil means HostKeySeed.
+	KubernetesSeed []byte
 	// OwnPaths are the paths of the secrets that nodes have for themselves. OwnSecrets returns those of a node, and is
 	// called only if there are such paths. It may leave out contents of fewer than from bytes. Its results may change
 	// while the site stays the same.
@@ -43,6 +47,8 @@ type Site struct {
 	allNodes func() []*Node
 	digests  [numInputs]fleet.Digest
 	accounts *mergedAccounts
+
+	publicKeys *publicKeyCache // of the Renderer
 
 	hostLines      func() []string // hostNames of the first turn; the other turns have the same lines
 	hostsTurns     func() int
@@ -87,7 +93,7 @@ func (s *Site) digest(i input) fleet.Digest {
 	var of any
 	switch i {
 	case inNodes:
-		of = []any{s.digestOfNodes(), s.partial}
+		of = []any{s.digestOfNodes(), s.partial, s.knownSeeds()}
 	case inHostLines:
 		of = s.hostLines()
 	case inImageFiles:
@@ -95,7 +101,7 @@ func (s *Site) digest(i input) fleet.Digest {
 	case inStored:
 		of = slices.Collect(s.State.Profiles())
 	case inSecrets:
-		of = []any{s.Secrets, s.OwnPaths, s.HostKeySeed}
+		of = []any{s.Secrets, s.OwnPaths, s.HostKeySeed, s.KubernetesSeed}
 	case inCluster:
 		networks := []fleet.Network{}
 		for n := range s.State.Networks() {

@@ -259,6 +259,7 @@ func (c *connection) failed(err error) error {
 func (c *connection) message(s *Site) (*siteMessage, error) {
 	m := &siteMessage{Addresses: s.Addresses, Secrets: s.Secrets, Seed: s.HostKeySeed, Contents: map[fleet.Digest][]byte{}}
 	m.Partial, m.OwnPaths = s.partial, s.OwnPaths
+	m.RotatingSeeds, m.KubernetesSeed = s.RotatingSeeds, s.KubernetesSeed
 	state := s.State.WithoutHistory()
 	if c.site != nil {
 		if changed := state.ChangedNodes(c.site.State); len(changed) < state.CountNodes()/2 {

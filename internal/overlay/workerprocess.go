@@ -95,6 +95,9 @@ type siteMessage struct {
 	Partial   bool
 	Contents  map[fleet.Digest][]byte // of templates and inspected files that the worker does not have
 
+	RotatingSeeds  [][]byte
+	KubernetesSeed []byte
+
 	KeepsNodes bool     // State has only the nodes in Changed, and the others are those of the present site
 	Changed    []string // see fleet.State.ChangedNodes
 }
@@ -173,6 +176,7 @@ func (w *workerProcess) serve(r request) (err error) {
 		w.SetSite(&Site{
 			State: state, Addresses: m.Addresses, Secrets: m.Secrets, HostKeySeed: m.Seed, partial: m.Partial,
 			Content: w.content, ImageFile: w.imageFile, OwnPaths: m.OwnPaths,
+			RotatingSeeds: m.RotatingSeeds, KubernetesSeed: m.KubernetesSeed,
 			OwnSecrets:   func(node string, _ int) (OwnSecrets, error) { return w.own[node], nil },
 			ImageExcerpt: func(image fleet.ImageRef) ([]byte, error) { return w.imageFile(image, "") },
 		})

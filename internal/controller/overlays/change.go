@@ -23,7 +23,7 @@ func (o *Service) list(_ context.Context, r *api.Request, _ api.None) ([]api.Ove
 	for own := range r.State.Overlays() {
 		names[own.Name] = true
 	}
-	shipped := overlay.Shipped(r.State.OverlayVersion())
+	shipped := overlay.ShippedIn(r.State)
 	for name := range shipped {
 		names[name] = true
 	}
@@ -55,7 +55,7 @@ func (o *Service) file(_ context.Context, r *api.Request, _ api.None) (api.FileC
 	}
 	name, path := r.PathValue("overlay"), r.PathParam()
 	own, exists := r.State.Overlay(name)
-	shipped, ships := overlay.Shipped(r.State.OverlayVersion())[name]
+	shipped, ships := overlay.ShippedIn(r.State)[name]
 	if !exists && !ships {
 		return api.FileContent{}, fmt.Errorf("overlay %s: %w", name, fleet.ErrNotFound)
 	}

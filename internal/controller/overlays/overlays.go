@@ -111,6 +111,11 @@ func (o *Service) Checker() precheck.FileChecker { return o.checker }
 // Content returns the content of a file of an overlay.
 func (o *Service) Content(d fleet.Digest) ([]byte, error) { return o.files.Content(d) }
 
+// FileIDs returns the ids of the files that some nodes are to have now; see nodefiles.Cache.IDs.
+func (o *Service) FileIDs(ctx context.Context, nodes []overlay.NodeImage) (map[string]fleet.NodeFiles, error) {
+	return o.files.IDs(ctx, nodes)
+}
+
 // CompareFiles adds to a report what the node needs to get its files, and answers with the id of its runtime files.
 func (o *Service) CompareFiles(x *agentreport.Exchange) {
 	wanted := o.files.Wanted(x.Node.Name, x.Report.Image)

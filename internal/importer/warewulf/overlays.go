@@ -138,7 +138,8 @@ func isOfWarewulf(name string) bool {
 }
 
 var onlyOfSamara = []string{
-	"cloud-init", "munge", "samara.kdump", "samara.kubernetes", "samara.syslog", "slurm", "systemd.timesyncd",
+	"cloud-init", "munge", "samara.kdump", "samara.known_hosts", "samara.kubernetes", "samara.syslog", "slurm",
+	"systemd.timesyncd",
 }
 
 // overlayDir returns the directory of the site's overlays, or "".

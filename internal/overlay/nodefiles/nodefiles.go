@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -78,7 +79,7 @@ func (o *Cache) siteOf(state fleet.State, secretsOf func(node string) fleet.Node
 		return SealKey(key).ownSecrets(secretsOf(node), from)
 	}
 	s.ImageExcerpt = func(ref fleet.ImageRef) ([]byte, error) { return o.ImageExcerpt(state, ref) }
-	if s.HostKeySeed, err = sealing.Unseal(key, cluster.HostKeySeed, sealing.AboutHostKeys); err != nil {
+	if err := unsealSeeds(s, key, cluster); err != nil {
 		return nil, err
 	}
 	for f := range state.SecretFiles() {
@@ -92,6 +93,24 @@ func (o *Cache) siteOf(state fleet.State, secretsOf func(node string) fleet.Node
 		}
 	}
 	return s, nil
+}
+
+// unsealSeeds gives a site the seeds of a cluster.
+func unsealSeeds(s *overlay.Site, key []byte, c fleet.Cluster) (err error) {
+	unseal := func(sealed fleet.Secret) (seed []byte) {
+		if err == nil {
+			seed, err = sealing.Unseal(key, sealed, sealing.AboutHostKeys)
+		}
+		return seed
+	}
+	s.HostKeySeed = unseal(c.HostKeySeed)
+	if r := c.HostKeyRotation; r.Step != "" {
+		s.RotatingSeeds = [][]byte{unseal(r.OldSeed), unseal(r.NewSeed)}
+	}
+	if len(c.KubernetesSeed) > 0 {
+		s.KubernetesSeed = unseal(c.KubernetesSeed)
+	}
+	return err
 }
 
 // Current returns the site of the present state: the same one until something changes that the templates of all nodes
@@ -181,6 +200,35 @@ func (o *Cache) files(
 	return all, err
 }
 
+// IDs renders the files that some nodes are to have now, and returns only their ids. It leaves out the nodes whose
+// files cannot be rendered.
+func (o *Cache) IDs(ctx context.Context, nodes []overlay.NodeImage) (map[string]fleet.NodeFiles, error) {
+	if _, err := o.Current(); err != nil {
+		return nil, err
+	}
+	bySite := map[*overlay.Site][]overlay.NodeImage{}
+	o.mu.Lock()
+	state := o.State()
+	for _, n := range nodes {
+		s := o.siteFor(state, n.Node)
+		bySite[s] = append(bySite[s], n)
+	}
+	o.mu.Unlock()
+	progress, rendered := patience.Count(ctx, "render files", "nodes")
+	defer rendered()
+	ids := map[string]fleet.NodeFiles{}
+	keep := func(node string, files fleet.NodeFiles) { ids[node] = files }
+	for s, ofSite := range bySite {
+		for some := range slices.Chunk(ofSite, chunk) {
+			if _, err := o.Worker.Render(ctx, s, some, true, keep); err != nil {
+				return nil, err
+			}
+			progress(len(ids), len(nodes))
+		}
+	}
+	return ids, nil
+}
+
 // OfNextBoot returns the files that a node gets at its next boot.
 func (o *Cache) OfNextBoot(ctx context.Context, node string, ran fleet.LastImages) (fleet.NodeFiles, error) {
 	s, err := o.Current() // which is not older than the caller's state, and which the worker may have already
@@ -222,7 +270,8 @@ func (o *Cache) Applied(ctx context.Context, state fleet.State, node string, boo
 		}
 		if id := map[bool]string{false: all.SystemID, true: all.RuntimeID}[runtime]; id != version.ID {
 			return fleet.NodeFiles{}, fmt.Errorf("files of node %s: %w: those of revision %d cannot be made again, "+
-				"since another version of samara rendered them, or a controller has other addresses now",
+				"since another version of samara rendered them, the SSH host keys were rotated, "+
+				"or a controller has other addresses now",
 				node, fleet.ErrUnavailable, version.Revision)
 		}
 		other := func(f fleet.NodeFile) bool { return f.Runtime != runtime }

@@ -136,7 +136,7 @@ type tree struct {
 func treeOf(s fleet.State, name string) *tree {
 	t := &tree{name: name, overlayVersion: s.OverlayVersion()}
 	t.own, _ = s.Overlay(name)
-	t.merged = overlay.Merge(overlay.Shipped(t.overlayVersion)[name], t.own)
+	t.merged = overlay.Merge(overlay.ShippedIn(s)[name], t.own)
 	return t
 }
 

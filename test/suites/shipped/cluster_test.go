@@ -1,6 +1,7 @@
 package shipped
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -15,6 +16,9 @@ type cluster struct {
 	secrets  map[string]string
 	dns      fleet.DNS
 	further  fleet.Addresses // of the controller
+
+	seed     string   // of host keys; "" is a default one
+	rotating [][]byte // see overlay.Site
 }
 
 // node returns the node n1 at 10.1.0.11, with these overlays besides those that every node has.
@@ -29,9 +33,10 @@ func (c cluster) render(r *overlay.Renderer, s fleet.State, name string, image i
 		State:       s,
 		Addresses:   map[string]fleet.Addresses{"head": c.further},
 		Secrets:     map[string][]byte{},
-		HostKeySeed: []byte("seed of host keys"),
+		HostKeySeed: []byte(cmp.Or(c.seed, "seed of host keys")),
 		ImageFile:   func(_ fleet.ImageRef, path string) ([]byte, error) { return image(path) },
 	}
+	site.RotatingSeeds = c.rotating
 	for path, content := range c.secrets {
 		site.Secrets[path] = []byte(content)
 	}
