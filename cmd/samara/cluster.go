@@ -47,6 +47,9 @@ func clusterTable(c api.ClusterView, pin string) table {
 		keys += "; the old ones are still accepted" + usersOfOldKeys(c.Keys)
 	}
 	t.add("keys", keys)
+	if c.Keys.HostKeyStep != "" {
+		t.add("host keys", hostKeyStages()[c.Keys.HostKeyStep])
+	}
 	for _, controller := range c.Controllers {
 		p := controller.Ports
 		t.add("controller", fmt.Sprintf("%s at %s, ports: control %d, boot %d, swarm %d, gossip %d", controller.ID, controller.Address, p.Control, p.Boot, p.Swarm, p.Gossip))
@@ -195,8 +198,11 @@ People with single sign-on are not listed. They must run samara login before
 --finish rejects the old keys at once. Nodes that run and still use the old CA
 must be booted again, and users who do are locked out. It is refused while a
 controller uses the old CA. Back up afterwards: a backup from before has the old
-keys, and nodes that run do not accept a cluster restored from it.`,
-		Example: `  samara cluster rotate-keys -m 'head3 was stolen'
+keys, and nodes that run do not accept a cluster restored from it.
+
+The SSH host keys of nodes stay, unless you add --host-keys. That also takes the
+first step of samara cluster rotate-host-keys, which has the other steps.`,
+		Example: `  samara cluster rotate-keys -m 'head3 was stolen' --host-keys
   samara cluster rotate-keys --finish`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -206,7 +212,7 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 					return err
 				}
 				if dryRun {
-					return a.print(cmd, result{data: cluster.Keys, text: planRotation(cluster.Keys, r.Finish)})
+					return a.print(cmd, result{data: cluster.Keys, text: planRotation(cluster.Keys, r)})
 				}
 				if err := a.confirm(cmd, false, "reject the old keys"+usersOfOldKeys(cluster.Keys)); err != nil {
 					return err
@@ -219,6 +225,8 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 		},
 	}
 	cmd.Flags().BoolVar(&r.Finish, "finish", false, "reject the old keys from now on")
+	cmd.Flags().BoolVar(&r.HostKeys, "host-keys", false, "also start to replace the SSH host keys of all nodes")
+	cmd.MarkFlagsMutuallyExclusive("finish", "host-keys")
 	yesFlag(cmd, &yes)
 	dryRunFlag(cmd, &dryRun)
 	messageFlag(cmd, &o.Message)
@@ -226,13 +234,19 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 }
 
 // planRotation returns what rotate-keys would do.
-func planRotation(k api.Keys, finish bool) string {
+func planRotation(k api.Keys, r api.KeyRequest) string {
+	var hostKeys string
+	if r.HostKeys && k.HostKeyStep == "" {
+		hostKeys = "plan: " + hostKeyActions()[fleet.HostKeysStart] + "\n"
+	} else if r.HostKeys && !k.Rotating {
+		hostKeys = "warning: this is refused until you end the present rotation of the SSH host keys\n"
+	}
 	switch {
-	case finish != k.Rotating:
-		return "nothing to change\n" + formatKeys(k)
-	case !finish:
+	case r.Finish != k.Rotating:
+		return cmp.Or(hostKeys, "nothing to change\n") + formatKeys(k)
+	case !r.Finish:
 		return "plan: create a new CA and gossip key; the old ones stay valid until --finish\n" +
-			"controllers and running nodes get new certificates by themselves; each user needs a new one\n"
+			"controllers and running nodes get new certificates by themselves; each user needs a new one\n" + hostKeys
 	}
 	text := "plan: reject the old keys" + usersOfOldKeys(k) + "\n"
 	if len(k.Controllers) > 0 {
@@ -264,8 +278,17 @@ func usersOfOldKeys(k api.Keys) string {
 	return ", used by " + strings.Join(who, " and ")
 }
 
-// formatKeys returns how far the rotation of the keys is, and what to do next.
+// formatKeys returns how far the rotations of the keys are, and what to do next.
 func formatKeys(k api.Keys) string {
+	if k.HostKeyStep == "" {
+		return formatClusterKeys(k)
+	}
+	return formatClusterKeys(k) +
+		"the SSH host keys are being replaced; to see the next step: samara cluster rotate-host-keys\n"
+}
+
+// formatClusterKeys is formatKeys for the CA and the gossip key.
+func formatClusterKeys(k api.Keys) string {
 	text := "the keys were created " + k.Created.Local().Format(time.DateTime)
 	if !k.Rotating {
 		return text + "; no others are accepted\na backup from before that has other keys; to make a new one: samara backup FILE\n"

@@ -34,6 +34,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/hostkeys"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/monitor"
@@ -43,6 +44,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -447,7 +449,9 @@ func (m *fakeController) server() *api.Server {
 	return api.New(config,
 		m, status, metrics, machineRoutes(), m.hardwareRoutes(readings),
 		api.AttestationHandler{Changer: changer, View: view},
-		api.ClusterHandler{Store: m, View: view, Controllers: m.List, NewKeys: newKeys},
+		api.ClusterHandler{
+			Store: m, View: view, Controllers: m.List, NewKeys: newKeys, Changer: changer, HostKeys: m.rotator(),
+		},
 		api.ConfigHandler{Store: m, Changer: changer},
 		api.ControllerHandler{Changer: changer, Controllers: m.List},
 		api.DiskHandler{Changer: changer, View: view},
@@ -511,6 +515,15 @@ func newKeys(c fleet.Cluster) (next fleet.RotateKeys, err error) {
 		next.OldCA, err = old.CrossSign(next.CA)
 	}
 	return next, err
+}
+
+// rotator returns a Rotator whose seeds are not sealed. No boot of m has files, so no node lags.
+func (m *fakeController) rotator() hostkeys.Rotator {
+	return hostkeys.Rotator{
+		NewSeed: func() (fleet.Secret, error) { return fleet.Secret("seed"), nil },
+		Latest:  m.Latest,
+		FileIDs: func(context.Context, []overlay.NodeImage) (map[string]fleet.NodeFiles, error) { return nil, nil },
+	}
 }
 
 // transfer makes another controller the leader.

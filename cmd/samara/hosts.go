@@ -34,7 +34,8 @@ func newHosts(a *app) *cobra.Command {
 		Short: "Print or write the names of all nodes for /etc/hosts, and their SSH host keys",
 		Long: `Print the names and addresses of all nodes as lines for /etc/hosts. With
 --known-hosts, print their SSH host keys as lines for ssh_known_hosts: nodes keep
-their keys when they boot again, and on another board.
+their keys when they boot again, and on another board. While samara cluster
+rotate-host-keys replaces the keys, the lines have the old and the new ones.
 
 With --write, put the lines into ` + hostsFile + ` and ` + knownHostsFile + ` of this
 machine, in place of those of the last time. Other lines stay.`,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/hostkeys"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/monitor"
 )
@@ -18,6 +19,9 @@ var (
 	RotateKeys = Endpoint[KeyRequest, Keys]{route: "POST /v1/cluster/keys", allow: admins, reads: consistentRead,
 		query: []Parameter{whyParam},
 		doc:   "Replace the CA and the gossip key while the old ones stay valid, or end that."}
+	RotateHostKeys = Endpoint[HostKeyRequest, HostKeyChange]{route: "POST /v1/cluster/host-keys", allow: admins,
+		changes: true, reads: consistentRead,
+		doc: "Take a step in the replacement of the SSH host keys of all nodes, and show which nodes lag behind."}
 )
 
 // A ClusterHandler serves the settings of the cluster, and rotates its keys.
@@ -26,11 +30,13 @@ type ClusterHandler struct {
 	View        *monitor.View
 	Controllers func() []ControllerView
 	NewKeys     func(fleet.Cluster) (fleet.RotateKeys, error) // creates the successors of a cluster's keys
+	Changer     *Changer
+	HostKeys    hostkeys.Rotator
 }
 
 // Routes implements Handler.
 func (h ClusterHandler) Routes() []Route {
-	return []Route{GetCluster.Bind(h.cluster), RotateKeys.Bind(h.rotateKeys)}
+	return []Route{GetCluster.Bind(h.cluster), RotateKeys.Bind(h.rotateKeys), RotateHostKeys.Bind(h.rotateHostKeys)}
 }
 
 // A ClusterView is a fleet.Cluster without its secrets.
@@ -66,11 +72,31 @@ type Keys struct {
 	Controllers []string `json:"controllers,omitempty"`
 	Nodes       []string `json:"nodes,omitempty"` // as far as they have reported
 	Users       []string `json:"users,omitempty"` // with fewer certificates of the new CA than of the old one
+
+	// HostKeyStep is the last step of an unfinished rotation of the nodes' SSH host keys: start or switch.
+	HostKeyStep fleet.HostKeyStep `json:"host_key_step,omitempty"`
 }
 
 // A KeyRequest starts the rotation of the keys, unless one is in progress, or finishes it.
 type KeyRequest struct {
 	Finish bool `json:"finish,omitempty"` // reject the old keys from now on
+
+	HostKeys bool `json:"host_keys,omitempty"` // also start a rotation of the nodes' SSH host keys
+}
+
+// A HostKeyRequest takes a step in the rotation of the nodes' SSH host keys, unless that was taken already.
+type HostKeyRequest struct {
+	Step  fleet.HostKeyStep `json:"step"`            // start, switch, finish or cancel
+	Force bool              `json:"force,omitempty"` // although running nodes lag behind the step before
+}
+
+// A HostKeyChange is the answer to a HostKeyRequest.
+type HostKeyChange struct {
+	Revision fleet.Revision           `json:"revision"`
+	DryRun   bool                     `json:"dry_run,omitempty"`
+	Changed  bool                     `json:"changed"`
+	Progress hostkeys.HostKeyProgress `json:"progress"`           // after the step; for a dry run, before it
+	Warnings []string                 `json:"warnings,omitempty"` // name the nodes whose logins the step may break
 }
 
 func (h ClusterHandler) cluster(_ context.Context, r *Request, _ None) (ClusterView, error) {
@@ -88,12 +114,25 @@ func (h ClusterHandler) rotateKeys(ctx context.Context, r *Request, body KeyRequ
 	if !ok {
 		return Keys{}, fmt.Errorf("cluster: %w", fleet.ErrNotFound)
 	}
-	if body.Finish != cluster.Rotating() {
-		return h.keys(r.State, r.now())
+	if body.Finish && body.HostKeys {
+		return Keys{}, fmt.Errorf("%w request: the SSH host keys have steps of their own; "+
+			"to finish their rotation: samara cluster rotate-host-keys --finish", fleet.ErrInvalid)
 	}
 	var command fleet.Command = fleet.RemoveOldKeys{}
-	if !body.Finish {
+	if body.Finish != cluster.Rotating() {
+		if !body.HostKeys || cluster.HostKeyRotation.Step != "" {
+			return h.keys(r.State, r.now())
+		}
+		seed, err := h.HostKeys.NewSeed()
+		if err != nil {
+			return Keys{}, fmt.Errorf("create keys: %w", err)
+		}
+		command = fleet.RotateHostKeys{Step: fleet.HostKeysStart, Seed: seed}
+	} else if !body.Finish {
 		next, err := h.NewKeys(cluster)
+		if err == nil && body.HostKeys {
+			next.HostKeySeed, err = h.HostKeys.NewSeed()
+		}
 		if err != nil {
 			return Keys{}, fmt.Errorf("create keys: %w", err)
 		}
@@ -114,6 +153,27 @@ func (h ClusterHandler) rotateKeys(ctx context.Context, r *Request, body KeyRequ
 	return h.keys(state, r.now())
 }
 
+// rotateHostKeys takes a step in the rotation of the SSH host keys, and returns how far that is.
+func (h ClusterHandler) rotateHostKeys(ctx context.Context, r *Request, body HostKeyRequest) (HostKeyChange, error) {
+	progress, err := h.HostKeys.Progress(ctx, r.State, r.now())
+	if err != nil {
+		return HostKeyChange{}, err
+	}
+	command, warnings, err := h.HostKeys.Plan(progress, body.Step, body.Force)
+	if err != nil || command == nil {
+		return HostKeyChange{Revision: r.State.Revision(), DryRun: r.DryRun, Progress: progress}, err
+	}
+	cluster, _ := r.State.Cluster()
+	unchanged := fleet.Condition{Kind: fleet.ObjectCluster, Revision: cluster.Revision}
+	done, err := h.Changer.propose(ctx, r, EditOptions{}, command, unchanged)
+	if err == nil && !r.DryRun {
+		if progress, err = h.HostKeys.Progress(ctx, h.Changer.stateWith(r, command, done.Revision), r.now()); err != nil {
+			err = fmt.Errorf("the step %s is committed; repeat the command to see what follows: %w", body.Step, err)
+		}
+	}
+	return HostKeyChange{done.Revision, done.DryRun, true, progress, append(warnings, done.Warnings...)}, err
+}
+
 // keys describes the keys of a state.
 func (h ClusterHandler) keys(state fleet.State, now time.Time) (Keys, error) {
 	cluster, _ := state.Cluster()
@@ -121,7 +181,7 @@ func (h ClusterHandler) keys(state fleet.State, now time.Time) (Keys, error) {
 	if err != nil {
 		return Keys{}, fmt.Errorf("cluster authority: %w", err)
 	}
-	k := Keys{Created: created, Rotating: cluster.Rotating()}
+	k := Keys{Created: created, Rotating: cluster.Rotating(), HostKeyStep: cluster.HostKeyRotation.Step}
 	if !k.Rotating {
 		return k, nil
 	}

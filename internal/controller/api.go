@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/hostkeys"
 	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
@@ -58,7 +59,14 @@ func (s *services) openHandlers() []api.Handler {
 		s.metrics,
 		s.overlays.Handler(changer),
 		api.AttestationHandler{Changer: changer, View: view},
-		api.ClusterHandler{Store: store, View: view, Controllers: list, NewKeys: s.keys.next},
+		api.ClusterHandler{
+			Store:       store,
+			View:        view,
+			Controllers: list,
+			NewKeys:     s.keys.next,
+			Changer:     changer,
+			HostKeys:    hostkeys.Rotator{NewSeed: s.keys.newHostKeySeed, Latest: view.Latest, FileIDs: s.overlays.FileIDs},
+		},
 		api.ConfigHandler{Store: store, Changer: changer},
 		api.ControllerHandler{Changer: changer, Controllers: list},
 		api.DiskHandler{Changer: changer, View: view},

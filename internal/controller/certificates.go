@@ -107,6 +107,15 @@ func (k *keyring) next(c fleet.Cluster) (next fleet.RotateKeys, err error) {
 	return next, err
 }
 
+// newHostKeySeed creates a seed for the SSH host keys of nodes, and seals it.
+func (k *keyring) newHostKeySeed() (fleet.Secret, error) {
+	sealKey, err := k.dir.sealKey()
+	if err != nil {
+		return nil, err
+	}
+	return sealing.Seal(sealKey, newSecret(), sealing.AboutHostKeys)
+}
+
 // newSecret returns 32 random bytes.
 func newSecret() fleet.Secret {
 	b := make([]byte, 32)

@@ -430,6 +430,10 @@ func (p *RestorePlan) addOrders(state fleet.State) {
 		step("keep jobs from all nodes, since %s had stopped the cluster; to end that: samara cluster start --no-power",
 			stop.Name)
 	}
+	if cluster, _ := state.Cluster(); cluster.HostKeyRotation.Step != "" {
+		step("accept the old SSH host keys of nodes beside the new ones, since their rotation was unfinished; " +
+			"to go on: samara cluster rotate-host-keys")
+	}
 	var maintained, wiped []string
 	for m := range state.Maintenances() {
 		maintained = append(maintained, m.Node)

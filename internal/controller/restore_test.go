@@ -126,6 +126,9 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 		"to end all logins: samara sso revoke": {
 			statetest.Apply(t, state, fleet.SetSSO{Provider: provider}), nil,
 		},
+		"to go on: samara cluster rotate-host-keys": {
+			statetest.Apply(t, state, fleet.RotateHostKeys{Step: fleet.HostKeysStart, Seed: fleet.Secret("new")}), nil,
+		},
 		"pending wipe of node n1": {
 			statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{wipe}}), nil,
 		},

@@ -69,13 +69,18 @@ func AwaitingDisks(s fleet.State, nodes iter.Seq[fleet.Node]) (names []string) {
 // maxKeyAge is the age from which on keys are a problem: a quarter of the life of the CA's certificate.
 const maxKeyAge = 5 * 365 * 24 * time.Hour
 
-func keysRotating(f Facts) []finding {
+func keysRotating(f Facts) (all []finding) {
 	c, _ := f.State.Cluster()
-	if !c.Rotating() {
-		return nil
+	if c.Rotating() {
+		all = append(all, report("", "the rotation of the cluster's keys is not finished: the old ones are still accepted",
+			"samara cluster rotate-keys shows who still uses them; to reject them: samara cluster rotate-keys --finish"))
 	}
-	return report("", "the rotation of the cluster's keys is not finished: the old ones are still accepted",
-		"samara cluster rotate-keys shows who still uses them; to reject them: samara cluster rotate-keys --finish").of(nil)
+	if c.HostKeyRotation.Step != "" {
+		all = append(all, report("host-keys",
+			"the rotation of the nodes' SSH host keys is not finished: the old ones are still accepted",
+			"samara cluster rotate-host-keys shows the next step"))
+	}
+	return all
 }
 
 func keysOld(f Facts) []finding {
