@@ -105,8 +105,10 @@ func formatHostKeyChange(c api.HostKeyChange, step fleet.HostKeyStep) string {
 		lines = append(lines, "to update the list on each other machine that logs in to nodes: samara hosts --write")
 	}
 	switch {
-	case c.Progress.Step != "":
-		lines = append(lines, "next step: samara cluster rotate-host-keys --"+string(c.Progress.Next()))
+	case c.Progress.Step == fleet.HostKeysStart:
+		lines = append(lines, "next step: samara cluster rotate-host-keys --switch")
+	case c.Progress.Step == fleet.HostKeysSwitch:
+		lines = append(lines, "next step: samara cluster rotate-host-keys --finish")
 	case step == fleet.HostKeysFinish:
 		lines = append(lines, "a backup from before has the old keys; to make a new one: samara backup FILE")
 	}

@@ -106,17 +106,17 @@ func (r Rotator) Plan(
 		return nil, nil, nil
 	case step == fleet.HostKeysStart:
 		c.Seed, err = r.NewSeed()
-	case step == p.Next() && len(p.Nodes) > 0 && !force:
+	case step == p.next() && len(p.Nodes) > 0 && !force:
 		return nil, nil, fmt.Errorf("the old SSH host keys are %w: %s; to go on although logins may fail, add --force",
 			fleet.ErrInUse, p.Warnings()[0])
-	case step == p.Next():
+	case step == p.next():
 		warnings = p.Warnings()
 	}
 	return c, warnings, err
 }
 
-// Next returns the step that follows p.Step.
-func (p HostKeyProgress) Next() fleet.HostKeyStep {
+// next returns the step that follows p.Step.
+func (p HostKeyProgress) next() fleet.HostKeyStep {
 	switch p.Step {
 	case fleet.HostKeysStart:
 		return fleet.HostKeysSwitch
