@@ -115,6 +115,7 @@ var kinds = map[string]commandKind{
 	"node.secret.set":    {18, SetNodeSecrets{}},
 	"node.secret.change": {18, ChangeNodeSecret{}},
 	"sso.revoke-person":  {18, RevokeSSOPerson{}},
+	"keys.host":          {18, RotateHostKeys{}},
 }
 
 // Limits on an entry.

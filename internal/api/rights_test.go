@@ -71,6 +71,7 @@ func rights(t *testing.T) map[string]right {
 		{route: "GET /v1/cluster", who: "viewers", limited: true},
 		{route: "POST /v1/cluster/disks", who: "admins", locked: true, path: "/v1/cluster/disks?dry_run=1",
 			body: `{"enabled":true}`},
+		{route: "POST /v1/cluster/host-keys", who: "admins", body: `{"step":"finish"}`},
 		{route: "POST /v1/cluster/keys", who: "admins", body: `{"finish":true}`},
 		{route: "POST /v1/cluster/overlay-version", who: "operators", locked: true,
 			path: "/v1/cluster/overlay-version?dry_run=1", body: `{"version":2}`},
