@@ -112,13 +112,13 @@ func (c SetNodeSecrets) apply(s State, a entryContext) (State, error) {
 		f.Path, f.Present, f.Revision, n.Revision = one.Path, one.Content, a.rev, a.rev
 		s.nodeSecrets, nodes[one.Node], paths[one.Path] = s.nodeSecrets.put(n.with(f)), true, true
 	}
-	switch after := s.nodeSecrets; {
+	switch after, pathsAfter := s.nodeSecrets, len(s.NodeSecretPaths()); {
 	case len(all) == 0:
 		return s, fmt.Errorf("%w change: it has no secret", ErrInvalid)
-	case after.paths.len() > max(maxNodeSecretPaths, before.paths.len()):
+	case pathsAfter > max(maxNodeSecretPaths, before.paths.len()):
 		return s, fmt.Errorf("%w change: the secrets of nodes would have %d paths, and may have %d; write %s for a "+
-			"node's name in a path, or delete and forget others", ErrInvalid, after.paths.len(), maxNodeSecretPaths,
-			NodePlaceholder)
+			"node's name in a path, or delete and forget others",
+			ErrInvalid, pathsAfter, maxNodeSecretPaths, NodePlaceholder)
 	case after.bytes > max(MaxNodeSecretBytes, before.bytes):
 		return s, fmt.Errorf("%w change: the secrets of nodes would have %d MiB together, and may have %d; store "+
 			"what nodes share only once, or delete and forget others", ErrInvalid, after.bytes>>20+1,

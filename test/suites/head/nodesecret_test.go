@@ -40,6 +40,12 @@ func (h *head) wantKeytabs(t *testing.T, all ...string) {
 	}
 }
 
+// lastRevision returns the revision of the last change.
+func (h *head) lastRevision(t *testing.T) string {
+	t.Helper()
+	return regexp.MustCompile(`(?m)^\d+`).FindString(h.samara(t, "history"))
+}
+
 func TestEachNodeHasItsOwnSecret(t *testing.T) {
 	h := newHead(t)
 	h.samara(t, "overlay", "import", h.overlayWith(t, keytab+".ww", `{{ Secret "`+keytab+`" }}`), "kerberos")
@@ -70,12 +76,26 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 
 	h.samara(t, "secret", "set", keytab, third, "--nodes", "n1")
 	h.prints(t, "set secret /etc/krb5.keytab of n1", "secret", "restore", keytab)
+	h.wantKeytabs(t, "n1=Zq1first")
+	for _, undo := range []string{"revert", "rollback"} { // neither is for secrets, and both say what is
+		last := h.lastRevision(t)
+		h.samara(t, "secret", "set", keytab, third, "--nodes", "n2")
+		if undo == "revert" {
+			last = h.lastRevision(t)
+		}
+		out := h.prints(t, "previous content", undo, last, "--yes")
+		out = strings.ReplaceAll(out, "restore "+keytab, "restore PATH")
+		h.try(t, out, "samara secret restore PATH --nodes NODES", "PATH="+keytab, "NODES=n2")
+	}
+	out = h.prints(t, "content to restore: not found", "secret", "restore", keytab, "--nodes", "n3")
+	h.try(t, out, "samara secret list --nodes NODES", "NODES=n3")
 	h.prints(t, "deleted previous secret /etc/krb5.keytab of n1", "secret", "forget", keytab, "--nodes", "n1", "--yes")
 	h.refused(t, 2, "each node needs its own secret", "secret", "delete", keytab, "--nodes", "n1", "--yes")
 
-	before := regexp.MustCompile(`(?m)^\d+`).FindString(h.samara(t, "history"))
-	h.prints(t, "node x: their own secrets follow the rename", "node", "rename", "n1", "x")
+	before := h.lastRevision(t)
+	out = h.prints(t, "node x: their own secrets follow the rename", "node", "rename", "n1", "x")
 	h.wantKeytabs(t, "x=Zq1first")
+	h.try(t, out, "samara secret set PATH FILE --nodes NODE", "PATH=/etc/other", "FILE="+third, "NODE=x")
 	h.prints(t, "nodes n2,x: their own secrets go with them", "node", "delete", "x,n2", "--yes")
 	h.prints(t, "n2 (deleted)", "secret", "list")
 	h.samara(t, "rollback", before, "--yes")
