@@ -43,6 +43,13 @@ const (
 	ByPartLabel = "/dev/disk/by-partlabel/"
 )
 
+// The devices that the setting encrypt_disks puts on top of the array ScratchRAID and of two of those partitions.
+const (
+	encryptedScratch  = "/dev/mapper/samara-scratch"
+	encryptedSwap     = "/dev/mapper/" + SwapLabel
+	EncryptedWritable = "/dev/mapper/" + WritableLabel
+)
+
 // noDisks is the value of scratch, swap or cache with which a node overrides that of its profile.
 const noDisks = "none"
 
@@ -58,6 +65,23 @@ type DiskLayout struct {
 	// Cache is the partitions CacheLabel and WritableLabel, each of that size. It is zero unless Root is RootDisk, and
 	// also if Disks declares these partitions.
 	Cache DiskShare `json:"cache,omitzero"`
+
+	// Encrypt means that scratch, swap and the writable layer are used only through dm-crypt. An agent that ignores it
+	// would write plain text, so only one with EnrollRequest.Encrypts gets such a layout.
+	Encrypt bool `json:"encrypt,omitempty"`
+}
+
+// EncryptedDevice returns the path of the device that is mounted in place of that of f, or "" if f is not encrypted.
+func (l DiskLayout) EncryptedDevice(f Filesystem) string {
+	switch {
+	case !l.Encrypt || f.Format == "none":
+		return ""
+	case f.Device == RAID{Name: ScratchRAID}.Device():
+		return encryptedScratch
+	case f.Device == ByPartLabel+SwapLabel:
+		return encryptedSwap
+	}
+	return ""
 }
 
 // A DiskShare is space on one of the disks that a selector matches.
@@ -101,6 +125,15 @@ func (s Settings) DiskLayout() DiskLayout {
 	if s.Root == RootDisk && !s.declaresPartition(CacheLabel) {
 		size, _ := ParseSize(s.CacheSize) // 0 if it is not set
 		l.Cache = DiskShare{cmp.Or(cache, scratch), size}
+	}
+	if l.Encrypt = isOn(s.EncryptDisks) && l.UsesDisks(); l.Encrypt {
+		l.Filesystems = slices.Clone(l.Filesystems) // they may be those of s
+		for at, f := range l.Filesystems {
+			// No later boot can read it. The swap partition holds no data, and so needs no wipe setting.
+			if device := l.EncryptedDevice(f); device == encryptedScratch || device != "" && f.Format != "swap" {
+				l.Filesystems[at].Wipe = new(true)
+			}
+		}
 	}
 	return l
 }
@@ -158,7 +191,7 @@ func (c EnableDisks) apply(s State, _ entryContext) (State, error) {
 func (s *Settings) takeDisks(other *Settings) {
 	s.Root, s.Disks, s.RAID, s.Filesystems = other.Root, other.Disks, other.RAID, other.Filesystems
 	s.Scratch, s.ScratchWipe, s.Swap = other.Scratch, other.ScratchWipe, other.Swap
-	s.Cache, s.CacheSize = other.Cache, other.CacheSize
+	s.Cache, s.CacheSize, s.EncryptDisks = other.Cache, other.CacheSize, other.EncryptDisks
 	s.ContainerStorage = other.ContainerStorage
 }
 
@@ -226,7 +259,7 @@ func (r RAID) check() error {
 // awaitsDisks reports whether a field of n, by its Field.Path, has no effect before an EnableDisks.
 func awaitsDisks(field string, n Settings) bool {
 	switch first, _, _ := strings.Cut(field, "."); first {
-	case "disks", "raid", "scratch", "scratch_wipe", "swap", "cache", "cache_size":
+	case "disks", "raid", "scratch", "scratch_wipe", "swap", "cache", "cache_size", "encrypt_disks":
 		return true
 	case "root":
 		return n.Root != RootOverlay

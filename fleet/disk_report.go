@@ -103,6 +103,9 @@ const (
 	ContentGPT     = "gpt"
 	ContentRAID    = "linux_raid_member"
 	ContentUnknown = "unknown" // data without a signature that Samara knows
+
+	// ContentEncrypted is what the running kernel encrypts for the setting encrypt_disks. It is blank at the next boot.
+	ContentEncrypted = "encrypted"
 )
 
 // OwnGUIDPrefix begins the GUID of each partition table that Samara writes.

@@ -64,6 +64,9 @@ type EnrollRequest struct {
 	// Attests means that the agent understands EnrollResponse.Attest.
 	Attests bool `json:"attests,omitempty"`
 
+	// Encrypts means that the agent understands DiskLayout.Encrypt.
+	Encrypts bool `json:"encrypts,omitempty"`
+
 	// Kernel is the one that runs, whose settings may have changed since it was loaded. Older agents leave it out.
 	Kernel *RunningKernel `json:"kernel,omitempty"`
 }

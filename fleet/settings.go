@@ -98,6 +98,8 @@ type Settings struct {
 
 	FaultClass map[string]string `json:"fault_class,omitempty" since:"18" needs:"refresh" suggest:"application,record,reboot,person" heading:"health" redact:"none" applied:"TestASiteChangesTheClassOfACode" doc:"classes of hardware errors by their codes, such as xid-63=person: application, record, reboot or person"`
 
+	EncryptDisks *bool `json:"encrypt_disks,omitempty" since:"18" needs:"reboot" default:"false" heading:"scratch" applied:"TestEncryptedDisks" doc:"whether to encrypt scratch, swap and the writable layer with a key for one boot, which empties /scratch at each boot; default: false"`
+
 	// Zeros are the sorted paths of the numbers that are set to 0, and so override the values of profiles. Any other
 	// number that is 0 is not set. Node.Set keeps the list up to date.
 	Zeros []string `json:"zeros,omitempty" since:"10"`

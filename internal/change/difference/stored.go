@@ -21,7 +21,8 @@ const OtherDHCP = "stored, not applied since another DHCP server decides"
 // IsOfDisks reports whether a field, or a result of fleet.State.UnappliedPart, is about local disks or the root mode.
 func IsOfDisks(part string) bool {
 	switch first, _, _ := strings.Cut(part, "."); first {
-	case "root", "disks", "raid", "filesystems", "scratch", "scratch_wipe", "swap", "cache", "cache_size":
+	case "root", "disks", "raid", "filesystems", "scratch", "scratch_wipe", "swap", "cache", "cache_size",
+		"encrypt_disks":
 		return true
 	}
 	return false

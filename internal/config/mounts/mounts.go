@@ -118,12 +118,23 @@ func (m Mount) IPv6Fault() string {
 }
 
 // FilesystemsOf returns the filesystems that a resolved node mounts. Those of the settings scratch and swap exist only
-// while disks are on.
+// while disks are on. An encrypted one has the path of its encrypted device, and other swap is left out beside it.
 func FilesystemsOf(s fleet.State, n fleet.Node) []fleet.Filesystem {
 	if !s.DisksEnabled() {
 		return n.Filesystems
 	}
-	return n.DiskLayout().Filesystems
+	l := n.DiskLayout()
+	if !l.Encrypt {
+		return l.Filesystems
+	}
+	var all []fleet.Filesystem
+	for _, f := range l.Filesystems {
+		encrypted := l.EncryptedDevice(f)
+		if f.Device = cmp.Or(encrypted, f.Device); encrypted != "" || f.Format != "swap" {
+			all = append(all, f)
+		}
+	}
+	return all
 }
 
 // Local returns the mounts of the filesystems that have a path or are swap, sorted by device.

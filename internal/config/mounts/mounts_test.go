@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 func TestMountsComeOnceAndBeforeThoseBelowThem(t *testing.T) {
@@ -50,5 +51,19 @@ func TestNFSOverIPv6NeedsBracketsAndItsOwnProtocol(t *testing.T) {
 		if got := m.IPv6Fault(); got != want {
 			t.Errorf("%v: got %q, want %q", m, got, want)
 		}
+	}
+}
+
+func TestFstabOfANodeWithEncryptionHasNoPlainScratchOrSwap(t *testing.T) {
+	n := fleet.Node{Name: "n1"}
+	n.Scratch, n.Swap, n.EncryptDisks = "nvme", "1GiB", new(true)
+	n.Filesystems = []fleet.Filesystem{{Device: "/dev/sda1", Path: "/data"}, {Device: "/dev/sda2", Format: "swap"}}
+	var got []string
+	for _, m := range Local(FilesystemsOf(statetest.Cluster(t, fleet.EnableDisks{Enabled: true}), n)) {
+		got = append(got, m.Source+" "+m.Target)
+	}
+	const want = "/dev/mapper/samara-scratch /scratch, /dev/mapper/samara-swap none, /dev/sda1 /data"
+	if strings.Join(got, ", ") != want {
+		t.Errorf("got %q, want %s", got, want)
 	}
 }
