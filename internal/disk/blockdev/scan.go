@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
@@ -111,17 +112,28 @@ func (s Scanner) inspect(ctx context.Context, d fleet.FoundDisk, u users) fleet.
 		d.Content.Type = fleet.ContentUnknown
 	}
 	dir := s.sys("block", d.Name)
-	d.Content.InUse = s.userOf(u, dir)
+	s.addUse(&d.Content, u, dir)
 	for _, partition := range kernelPartitions(dir) {
 		number := int(readNumber(partition, "partition"))
 		at := slices.IndexFunc(d.Partitions, func(p fleet.FoundPartition) bool { return p.Number == number })
 		if at >= 0 {
-			d.Partitions[at].Content.InUse = s.userOf(u, partition)
+			s.addUse(&d.Partitions[at].Content, u, partition)
 		} else { // a logical partition, or one of a table that has been overwritten
 			d.Content.InUse = cmp.Or(d.Content.InUse, s.userOf(u, partition))
 		}
 	}
 	return d
+}
+
+// addUse adds the user of a device with a directory in sysfs to its content. Only the kernel knows what is encrypted
+// for this boot, since that has no signature.
+func (s Scanner) addUse(c *fleet.DiskContent, u users, dir string) {
+	c.InUse = s.userOf(u, dir)
+	for _, holder := range list(dir, "holders") {
+		if mapped := s.sys("block", holder); dmcrypt.IsOurs(mapped) {
+			*c = fleet.DiskContent{Type: fleet.ContentEncrypted, InUse: s.userOf(u, mapped)}
+		}
+	}
 }
 
 // read returns d with its content and its partitions. It reads these through the disk, since the kernel may still have

@@ -462,3 +462,18 @@ func TestLocalDrivesArePartsWithSlotsThatEqualMachinesShare(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestOnlyADeviceThatSamaraEncryptsHasThatAsItsContent(t *testing.T) {
+	for uuid, want := range map[string]fleet.DiskContent{
+		"CRYPT-PLAIN-samara-swap": {Type: fleet.ContentEncrypted, InUse: "swap"},
+		"CRYPT-PLAIN-theirs":      {InUse: "dm-0"},
+	} {
+		m := newMachine(t)
+		m.virtio("vda", "holders/dm-0=")
+		m.disk("dm-0", "", "dm/uuid="+uuid+"\n")
+		m.write("proc", "swaps=Filename Type\n/dev/dm-0 partition 1 0 -2\n")
+		if got := m.scan().Disks[0].Content; got != want {
+			t.Errorf("below %s: got %+v, want %+v", uuid, got, want)
+		}
+	}
+}

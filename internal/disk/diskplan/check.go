@@ -27,7 +27,7 @@ func Check(l fleet.DiskLayout) error {
 		}
 	}
 	for at, f := range l.Filesystems {
-		if err := checkFilesystem(f, l.Filesystems[:at]); err != nil {
+		if err := cmp.Or(checkFilesystem(f, l.Filesystems[:at]), checkEncryption(l, f)); err != nil {
 			return fmt.Errorf("filesystem %s: %w", f.Device, err)
 		}
 	}
@@ -115,6 +115,24 @@ func checkFilesystem(f fleet.Filesystem, before []fleet.Filesystem) error {
 		if o.Path == f.Path && IsMounted(f) && IsMounted(o) {
 			return fmt.Errorf("%s is mounted at %s too; change one path", o.Device, f.Path)
 		}
+	}
+	return nil
+}
+
+// Encrypts reports whether a layout has a device to encrypt.
+func Encrypts(l fleet.DiskLayout) bool {
+	isEncrypted := func(f fleet.Filesystem) bool { return l.EncryptedDevice(f) != "" }
+	return l.Encrypt && l.Root == fleet.RootDisk || slices.ContainsFunc(l.Filesystems, isEncrypted)
+}
+
+// checkEncryption refuses a filesystem that a node with encrypt_disks cannot have.
+func checkEncryption(l fleet.DiskLayout, f fleet.Filesystem) error {
+	switch encrypted := l.EncryptedDevice(f) != ""; {
+	case encrypted && f.Format == "":
+		return errors.New("encrypt_disks empties it at each boot, and it has no format; set one, such as xfs")
+	case l.Encrypt && !encrypted && f.Format == formatSwap:
+		return errors.New("this swap would hold the node's memory in plain text although encrypt_disks is set; " +
+			"remove the entry, and use the setting swap")
 	}
 	return nil
 }
@@ -226,6 +244,9 @@ func Modules(l fleet.DiskLayout) []string {
 		if mayBeLocal(l, f.Device) && f.Format != formatSwap && mountsEarly(f) {
 			names = append(names, family(f.Format))
 		}
+	}
+	if Encrypts(l) {
+		names = append(names, "dm-crypt")
 	}
 	return sortedSet(names)
 }

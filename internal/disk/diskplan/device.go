@@ -188,6 +188,8 @@ func describe(c fleet.DiskContent) string {
 		return "no signature"
 	case c.Type == fleet.ContentUnknown:
 		return "unknown data"
+	case c.Type == fleet.ContentEncrypted:
+		return "encrypted data"
 	case c.Type == fleet.ContentRAID:
 		return strings.Join(strings.Fields("a member of the "+cmp.Or(c.Level, "RAID")+" array "+c.Label), " ")
 	case c.Label != "":

@@ -97,6 +97,7 @@ func (p *planner) planFilesystem(f fleet.Filesystem) error {
 		f.UUID = cmp.Or(f.UUID, uuid)
 	}
 	volume := Volume{Device: v.Device, Filesystem: f, Type: cmp.Or(f.Format, v.content.Type), Mount: mountsEarly(f)}
+	volume.Encrypted = p.layout.EncryptedDevice(f)
 	if err := p.planFormat(&volume, v); err != nil {
 		return err
 	}
@@ -128,7 +129,7 @@ func (p *planner) planFormat(volume *Volume, v *device) (err error) {
 	} else if volume.Make, err = needsFormat(f, v); err != nil {
 		return err
 	}
-	if !volume.Make {
+	if !volume.Make && volume.Encrypted == "" {
 		p.step(v, Keep, false, "keep %s", v.holds())
 		return nil
 	}
@@ -138,16 +139,24 @@ func (p *planner) planFormat(volume *Volume, v *device) (err error) {
 	if size := v.bytes(); f.Format == "xfs" && size > 0 && size < 300*mib {
 		p.warn(f, "mkfs.xfs needs 300 MiB since version 5.19; make the device larger, or choose the format ext4")
 	}
-	switch {
-	case f.Format == formatNone:
+	if f.Format == formatNone {
 		p.step(v, Erase, true, "erase %s", v.holds())
-	case v.unseen:
-		p.step(v, Format, true, "format it as %s, which erases what it holds", f.Format)
-	case v.isBlank() || isOurSwap:
-		p.step(v, Format, false, "format it as %s", f.Format)
-	default:
-		p.step(v, Format, true, "format it as %s, which erases %s", f.Format, v.holds())
+		return nil
 	}
+	text, lost := "format it as "+f.Format, ""
+	if volume.Encrypted != "" {
+		volume.Make, text = true, encryptIt+" as "+f.Format // also swap that would be kept as plain text
+	}
+	switch wasSwap := f.Format == formatSwap && !wipes(f); {
+	case v.unseen:
+		lost = ", which erases what it holds"
+	case !v.isBlank() && !isOurSwap && !wasSwap:
+		lost = ", which erases " + v.holds()
+	}
+	if text += lost; volume.Encrypted != "" {
+		text += "; " + OlderPlainText
+	}
+	p.step(v, Format, lost != "", "%s", text)
 	return nil
 }
 
@@ -163,11 +172,11 @@ func needsFormat(f fleet.Filesystem, v *device) (bool, error) {
 	c, should := v.content, ""
 	bare := func(uuid string) string { return strings.ToLower(strings.ReplaceAll(uuid, "-", "")) }
 	switch {
-	case f.Format == "" && v.isBlank() && IsMounted(f):
+	case f.Format == "" && (v.isBlank() || c.Type == fleet.ContentEncrypted) && IsMounted(f):
 		return false, fmt.Errorf("%s holds nothing to mount; set a format, such as xfs", v)
 	case f.Format == "" || f.Format == formatNone && v.isBlank() && !v.unseen:
 		return false, nil
-	case v.isBlank() || wipes(f):
+	case v.isBlank() || wipes(f) || c.Type == fleet.ContentEncrypted:
 		return true, nil
 	case c.Type == fleet.ContentUnknown && !slices.Contains([]string{"ext4", "xfs", formatSwap, formatNone}, f.Format):
 		return false, nil // Samara does not know the signature of every format; mount is the judge

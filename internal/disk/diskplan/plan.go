@@ -63,9 +63,9 @@ const (
 	Resize Action = "resize"
 	Remove Action = "remove" // a partition
 	Erase  Action = "erase"  // the signatures of a device
-	Format Action = "format"
-	Mount  Action = "mount" // or switch swap on
-	Skip   Action = "skip"  // a device that is left to fstab, or stays unused
+	Format Action = "format" // also on top of an encrypted device
+	Mount  Action = "mount"  // or switch swap on
+	Skip   Action = "skip"   // a device that is left to fstab, or stays unused
 )
 
 // A Table is the partition table that a disk is to have.
@@ -120,6 +120,7 @@ type Volume struct {
 	Type       string // Filesystem.Format, else what the device holds; "" if neither is known
 	Make       bool   // whether the device is formatted
 	Mount      bool   // whether it is mounted or switched on before the image's init starts
+	Encrypted  string // the path of the device on top of Device that is formatted and mounted; "" for plain text
 
 	// Unseen is set for an array that does not run yet. NeedsFormat decides once its content can be read.
 	Unseen bool
@@ -258,8 +259,16 @@ func (p *planner) planCache() error {
 		return p.cacheTooSmall(found[0].disk, size, "raise size_mib of the partition "+fleet.CacheLabel)
 	}
 	p.plan.Cache, p.plan.Writable = found[0].Path, found[1].Path
+	if p.layout.Encrypt {
+		p.step(found[1], Format, false, "%s for the writable layer; %s", encryptIt, OlderPlainText)
+	}
 	return nil
 }
+
+// OlderPlainText is what a plan says about each device that it encrypts.
+const OlderPlainText = "older plain text stays on the disk until samara node wipe erases it"
+
+const encryptIt = "encrypt it with a key for one boot, and format it"
 
 func (p *planner) holdsImage(cacheSize int64) bool {
 	const overhead = 128 << 10 // the header of package imagecache, and its alignment

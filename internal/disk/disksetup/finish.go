@@ -21,8 +21,9 @@ import (
 )
 
 // Finish carries out the rest of a plan after Partition, with the programs of the image that is mounted at root: it
-// starts the arrays, and makes the filesystems and the links in /dev. It returns the volumes for Mount, also with an
-// error. It writes nothing if the image lacks a program. A second call skips what runs or is mounted.
+// starts the arrays, and makes the encrypted devices, the filesystems and the links in /dev. It returns the volumes for
+// Mount, also with an error. It writes nothing if the image lacks a program. A second call skips what runs or is
+// mounted.
 func Finish(ctx context.Context, plan diskplan.Plan, root string) (toMount []diskplan.Volume, _ error) {
 	if err := checkPrograms(root, plan.Programs()); err != nil {
 		return nil, err
@@ -40,7 +41,11 @@ func Finish(ctx context.Context, plan diskplan.Plan, root string) (toMount []dis
 	// One filesystem that cannot be had does not keep the others from being mounted.
 	var failures []error
 	for _, v := range plan.Volumes {
-		if err := setUpVolume(ctx, root, v); err != nil {
+		v, err := encryptVolume(ctx, root, v)
+		if err == nil {
+			err = setUpVolume(ctx, root, v)
+		}
+		if err != nil {
 			failures = append(failures, fmt.Errorf("filesystem %s: %w", v.Filesystem.Device, err))
 		} else if v.Mount {
 			toMount = append(toMount, v)

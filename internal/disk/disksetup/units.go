@@ -43,7 +43,7 @@ func AwaitDevices(volumes []diskplan.Volume, root, dir string) (err error) {
 	const dropIn = "[Unit]\nJobRunningTimeoutSec=5min\n"
 	for _, v := range volumes {
 		if _, active := findActive(root, v.Path, v.Filesystem); active {
-			unit := path.Join(dir, mounttable.DeviceUnit(v.Filesystem.Device)+".d")
+			unit := path.Join(dir, mounttable.DeviceUnit(cmp.Or(v.Encrypted, v.Filesystem.Device))+".d")
 			err = errors.Join(err, os.MkdirAll(unit, 0o755),
 				os.WriteFile(path.Join(unit, "90-samara.conf"), []byte(dropIn), 0o644))
 		}

@@ -1,6 +1,7 @@
 package disksetup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -25,7 +26,7 @@ var verifying = make(chan struct{}, 1)
 
 // Verify returns what a booted node lacks of a layout: arrays that are not complete, filesystems that are not mounted
 // from their devices or have failed, and swap that is off. That includes the entries that are left to fstab, unless
-// they have nofail.
+// they have nofail. With encryption, it also returns swap that is not encrypted.
 func Verify(l fleet.DiskLayout) error {
 	turn, result, timeout := verifying, make(chan error, 1), time.After(verifyTimeout)
 	for {
@@ -55,8 +56,14 @@ func verify(l fleet.DiskLayout) error {
 		if !diskplan.IsMounted(f) || diskplan.HasOption(f, "nofail") {
 			continue
 		}
+		f.Device = cmp.Or(l.EncryptedDevice(f), f.Device)
 		if fault := filesystemFault(f); fault != "" {
 			lacking = append(lacking, f.Device+" "+fault)
+		}
+	}
+	if l.Encrypt {
+		for _, device := range plainSwap() {
+			lacking = append(lacking, device+" is swap in plain text although encrypt_disks is set: switch it off")
 		}
 	}
 	if len(lacking) > 0 {
