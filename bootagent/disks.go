@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -263,9 +264,23 @@ func (d *disks) mount(ctx context.Context) {
 	if d.status().Failure == "" {
 		return
 	}
-	if err := disksetup.Mask(diskplan.LocalFilesystems(d.manifest.Disks, d.found), d.newRoot, d.maskDir()); err != nil {
+	local := diskplan.LocalFilesystems(d.manifest.Disks, d.found)
+	for at, f := range local {
+		local[at].Device = cmp.Or(d.manifest.Disks.EncryptedDevice(f), f.Device) // as in fstab
+	}
+	if err := disksetup.Mask(local, d.newRoot, d.maskDir()); err != nil {
 		d.log.Error("disks: cannot keep systemd from mounting them", "err", host.OneLine(err))
 	}
+}
+
+// encryptionFiles returns the files that the image needs for the encrypted devices of a layout. The rule comes before
+// those of the device mapper, whose numbers begin at 10.
+func encryptionFiles(l fleet.DiskLayout) []fleet.NodeFile {
+	if !l.Encrypt {
+		return nil
+	}
+	const text = "# Written by Samara for the setting encrypt_disks.\n" + dmcrypt.UdevRule
+	return []fleet.NodeFile{{Path: "/etc/udev/rules.d/05-samara-encryption.rules", Content: []byte(text), Mode: 0o644}}
 }
 
 func (d *disks) maskDir() string { return path.Join(d.machine.root, disksetup.MaskDir) }

@@ -74,7 +74,7 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 		return response, err
 	}
 	request := fleet.EnrollRequest{MAC: a.iface.MAC, BootID: bootID, Image: a.cmdline.Image, Asset: chassisAsset(), CSR: csr}
-	request.Attests = true
+	request.Attests, request.Encrypts = true, true
 	if a.machine.owned {
 		release, line := sysfs.Text("/proc/sys/kernel/osrelease"), sysfs.Text("/proc/cmdline")
 		request.Kernel = &fleet.RunningKernel{Release: release, Args: nodeArgs(line)}

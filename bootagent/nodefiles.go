@@ -36,7 +36,8 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 	if err := disksetup.Unmount(a.disks.volumes, a.newRoot); err != nil {
 		return "", err
 	}
-	own := append(takeoverFiles(a.newRoot, a.iface, files), driverFiles(a.cmdline.Drivers)...)
+	own := slices.Concat(takeoverFiles(a.newRoot, a.iface, files), driverFiles(a.cmdline.Drivers),
+		encryptionFiles(a.manifest.Disks))
 	err = a.files.boot(a.manifest, a.iface.Lease, files, own...)
 	if a.disks.mount(ctx); err != nil {
 		return "", fmt.Errorf("write the node's files into the image: %w", err)

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
@@ -22,7 +23,7 @@ import (
 // A rootDisk is the partitions of the root mode disk. It lasts through soft reboots.
 type rootDisk struct {
 	cache    *imagecache.Cache // nil until it is open
-	writable string            // the partition of the writable layer
+	writable string            // the partition of the writable layer, or the encrypted device on top of it
 	format   writableFormat    // of writable; zero until it is formatted
 	running  fleet.Digest      // in a soft reboot, the image of the root that still runs
 	failure  string            // why no boot of this kernel can use the disk
@@ -101,7 +102,7 @@ func (r *rootMount) mountFromDisk(ctx context.Context) error {
 		return err
 	}
 	if d.format.name == "" {
-		if err := d.formatWritable(ctx, r.newRoot); err != nil {
+		if err := d.formatWritable(ctx, r.newRoot, r.manifest.Disks.Encrypt); err != nil {
 			return fmt.Errorf("format %s for the writable layer: %w", d.writable, err)
 		}
 	}
@@ -159,13 +160,20 @@ const formatTimeout = 5 * time.Minute
 
 // formatWritable formats the writable partition with a filesystem that the image can make and the kernel can mount.
 // The image's programs run in an overlay at root, over the layers of mountLayers.
-func (d *rootDisk) formatWritable(ctx context.Context, root string) (err error) {
+func (d *rootDisk) formatWritable(ctx context.Context, root string, encrypt bool) (err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, formatTimeout, fmt.Errorf("timeout after %s", formatTimeout))
 	defer cancel()
 	if err := mountOverlay(root, rwDir); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, host.UnmountAll(root)) }()
+	if encrypt && d.writable != fleet.EncryptedWritable {
+		m := dmcrypt.Mapping{Path: fleet.EncryptedWritable, Backing: d.writable}
+		if err := disksetup.Encrypt(ctx, root, m); err != nil {
+			return err
+		}
+		d.writable = m.Path
+	}
 	var failures []string
 	for _, f := range writableFormats {
 		err := disksetup.Run(ctx, root, "mkfs."+f.name, append(slices.Clone(f.mkfs), d.writable)...)

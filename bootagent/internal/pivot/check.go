@@ -19,6 +19,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
@@ -53,8 +54,8 @@ func findLeftovers(root string) error {
 	for _, swap := range mounttable.ParseSwaps(sysfs.Text(root, "proc/swaps")) {
 		err = errors.Join(err, fmt.Errorf("the swap area %s is still in use", swap))
 	}
-	// udev makes no links for such a device once its database in /run is gone.
-	for _, dir := range sysfs.Glob(root, "sys/block/dm-*") {
+	// udev makes no links for such a device once its database in /run is gone. Samara's own have a rule for that.
+	for _, dir := range slices.DeleteFunc(sysfs.Glob(root, "sys/block/dm-*"), dmcrypt.IsOurs) {
 		err = errors.Join(err, fmt.Errorf("the device /dev/mapper/%s is still there", sysfs.Text(dir, "dm/name")))
 	}
 	return err

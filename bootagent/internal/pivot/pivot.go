@@ -21,6 +21,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/image/selinux"
 	"github.com/samara-hpc/samara/internal/image/softreboot"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -58,7 +59,7 @@ type Reboot struct {
 	guard   initGuard
 	root    *os.File          // the next one
 	order   *os.File          // the agent's end of pivotPipe; PID 1 reboots if it is closed without an order
-	arrays  []*os.File        // systemd stops an array unless it is open
+	devices []*os.File        // systemd stops an array or an encrypted device unless it is open
 	sysctls map[string]string // by file, the values that the shutdown overwrites
 	mounted bool              // the mount on Dir is the agent's
 }
@@ -110,7 +111,14 @@ func (p *Reboot) arm(arrays []fleet.RAID) error {
 		if err != nil {
 			return fmt.Errorf("keep the array %s running: %w", r.Name, err)
 		}
-		p.arrays = append(p.arrays, array)
+		p.devices = append(p.devices, array)
+	}
+	for _, name := range dmcrypt.Paths() {
+		encrypted, err := os.Open(name)
+		if err != nil {
+			return fmt.Errorf("keep the key of an encrypted device: %w", err)
+		}
+		p.devices = append(p.devices, encrypted)
 	}
 	p.sysctls = map[string]string{}
 	for _, file := range []string{"/proc/sys/kernel/core_pattern", "/proc/sys/kernel/printk"} {
@@ -283,12 +291,12 @@ func (p *Reboot) disarm() (err error) {
 	return errors.Join(err, host.UnmountAll(parkedRoot), os.RemoveAll(pivotDropInFile))
 }
 
-// close closes the pipe and the arrays. Nothing is buffered in them that an error could lose.
+// close closes the pipe and the devices. Nothing is buffered in them that an error could lose.
 func (p *Reboot) close() {
 	if p.order != nil {
 		_ = p.order.Close()
 	}
-	for _, array := range p.arrays {
-		_ = array.Close()
+	for _, device := range p.devices {
+		_ = device.Close()
 	}
 }

@@ -48,6 +48,7 @@ func TestWhatOutlastsAShutdownIsNamed(t *testing.T) {
 		"a disk below /dev":       {table, mounts + "10 3 8:1 / /oldroot/dev/shm/a rw - xfs sda1 rw", "/shm/a is"},
 		"swap":                    {"proc/swaps", "Filename Type\n/dev/sda2 partition 1 0 -2\n", "/dev/sda2 is still"},
 		"a logical volume":        {"sys/block/dm-0/dm/name", "vg-data\n", "/dev/mapper/vg-data is still there"},
+		"encrypted scratch":       {"sys/block/dm-0/dm/uuid", "CRYPT-PLAIN-samara-scratch\n", ""},
 
 		"a mount of the next root that takes no write": {
 			table, mounts + "10 7 9:0 /a /oldroot/dev/.samara-nextroot/opt rw - xfs /dev/md0 ro", "cannot write to /opt",
