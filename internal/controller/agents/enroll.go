@@ -157,6 +157,10 @@ func (a *Service) manifest(
 	if node.BootsLocally() { // a boot that began before that setting must not reach the disks
 		err = fmt.Errorf("it %w", fleet.ErrLocalBoot)
 	}
+	layout := state.DiskLayoutOf(node)
+	if layout.Encrypt && !r.Encrypts {
+		err = errors.New("it has encrypt_disks, and an agent of an earlier release, which would write plain text")
+	}
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("%w: node %s: %w; boot the machine again", fleet.ErrStaleBoot, node.Name, err)
 	}
@@ -179,7 +183,7 @@ func (a *Service) manifest(
 		Allowlist:  a.Allowlist.List(address, a.Reach.Every()),
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.Now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
-		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
+		Health: state.HealthPolicyOf(node), Disks: layout,
 		Wipe: a.WipeOrder(state, node.Name), BMC: bmc,
 		ContainerStorage: node.ContainerStorage,
 		Withdrawal:       state.WithdrawalOf(node, fleet.Boot{}),
