@@ -129,10 +129,12 @@ func foldDifferences(ch api.Change) string {
 }
 
 // formatWipeSettings returns where a change sets a field such as scratch_wipe, and which nodes inherit one.
+// Switching encrypt_disks on or off counts too.
 func formatWipeSettings(ch api.Change) string {
 	onlyWipes := func(fields []api.Field) []api.Field {
 		return slices.DeleteFunc(slices.Clone(fields), func(f api.Field) bool {
-			return !strings.Contains(f.Name, "wipe") || f.Is != "true"
+			switchesEncryption := f.Name == "encrypt_disks" && (f.Is == "true" || f.Was == "true")
+			return !switchesEncryption && (!strings.Contains(f.Name, "wipe") || f.Is != "true")
 		})
 	}
 	var own []api.Difference

@@ -103,11 +103,13 @@ func TestFoldedPlanEndsWithWipesDeletionsRebootsAndWarnings(t *testing.T) {
 		})
 	}
 	ch.Changed[91].Fields = append(ch.Changed[91].Fields, api.Field{Name: "scratch_wipe", Is: "true"})
+	ch.Changed[92].Fields = append(ch.Changed[92].Fields, api.Field{Name: "encrypt_disks", Was: "true", Is: "false"})
 	ch.Effects = []api.Effect{{
 		Nodes: []string{"n73"}, Fields: []api.Field{{Name: "rack", Is: "r1"}, {Name: "cache_wipe", Is: "true"}},
 	}}
 	const want = `… and 75 more lines
 set node n90: scratch_wipe true
+set node n91: encrypt_disks true -> false
 via profiles, node n73: cache_wipe true
 delete node old
 

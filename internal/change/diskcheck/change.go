@@ -33,9 +33,9 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 	var notes, refused summary
 	for _, name := range c.Nodes {
 		n, _ := after.resolve(name)
-		if idle := idleSettings(n.Settings); idle != nil {
+		if doubts := doubtfulSettings(n.Settings); doubts != nil {
 			was, _ := before.resolve(name)
-			notes.addRisks(Forecast{Name: name, Warnings: added(idle, idleSettings(was.Settings))})
+			notes.addRisks(Forecast{Name: name, Warnings: added(doubts, doubtfulSettings(was.Settings))})
 		}
 		in := after.inputOf(n, n.DiskLayout())
 		if !in.layout.UsesDisks() {
@@ -67,6 +67,7 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 			f = f.without(was)
 		}
 		f.Steps, f.Warnings = added(f.Steps, was.Steps), added(f.Warnings, was.Warnings)
+		f.Warnings = append(f.Warnings, encryptionSwitch(old.layout, in.layout)...)
 		f.Lacks = after.lacking(ctx, in)
 		if hidden := after.hidden(ctx, in); hidden != nil {
 			f.Warnings = append(f.Warnings, added(hidden, before.hidden(ctx, old))...)
@@ -82,6 +83,11 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 // added returns those of all that are not in old.
 func added[T comparable](all, old []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return slices.Contains(old, one) })
+}
+
+// doubtfulSettings returns the warnings about a resolved node that depend on neither its disks nor its image.
+func doubtfulSettings(s fleet.Settings) []string {
+	return append(idleSettings(s), encryptionGaps(s)...)
 }
 
 // idleSettings returns a warning for each disk setting of a resolved node that has no effect without another one.

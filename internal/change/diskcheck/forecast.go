@@ -82,19 +82,20 @@ func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string
 	all := make([]Forecast, 0, len(nodes))
 	for _, name := range nodes {
 		n, _ := f.resolve(name)
-		layout := n.DiskLayout()
+		next := n
 		if state.HeldAt(name) != 0 {
 			held, _ := state.For(name).Resolve(name) // only nodes that existed are held
 			held.LocalBoot = n.LocalBoot             // no hold keeps this setting
-			layout = held.DiskLayout()
+			next = held
 		}
-		in := f.inputOf(n, layout)
+		in := f.inputOf(n, next.DiskLayout())
 		one := f.plan(name, in)
 		if w, _ := state.Wipe(name); w.IsOpen() && w.Result != nil {
 			one.Steps, one.Fallback = nil, ""
 			one.Refusal = "its wipe has failed; order another one, or cancel it"
 		}
-		one.Lacks, one.Warnings = f.lacking(ctx, in), append(one.Warnings, f.hidden(ctx, in)...)
+		one.Lacks = f.lacking(ctx, in)
+		one.Warnings = slices.Concat(one.Warnings, f.hidden(ctx, in), encryptionGaps(next.Settings))
 		all = append(all, one)
 	}
 	return all

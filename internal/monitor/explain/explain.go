@@ -183,12 +183,21 @@ func (e *Explanation) addLocalBoot(state fleet.State, n fleet.Node) {
 	}
 }
 
+// imagePatience is how long an explanation waits for the list of an image's kernel modules.
+const imagePatience = 10 * time.Second
+
 // addDisks notes what the next boot of a node destroys or refuses.
 func (e *Explanation) addDisks(ctx context.Context, state fleet.State, source diskcheck.Source) {
 	if !state.DisksEnabled() {
 		return
 	}
-	source.Contents = nil // which may take minutes
+	// Reading an image may take minutes. Only a node that needs dm-crypt is worth a short wait, after which the reading
+	// goes on for the next request.
+	if n, err := state.For(e.Node).Resolve(e.Node); err != nil || !n.DiskLayout().Encrypt {
+		source.Contents = nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, imagePatience)
+	defer cancel()
 	for _, note := range diskcheck.Summarize(source.Forecasts(ctx, state, []string{e.Node}), true) {
 		if note.Kind != diskcheck.Root {
 			e.Notes = append(e.Notes, note.Text)
