@@ -61,7 +61,8 @@ func bootable() []tarFile {
 		{name: "./usr/lib/systemd/system-generators/netplan", text: "starts a network service"},
 		{name: "./boot/vmlinuz-" + testRelease, text: string(bzImage(testRelease))},
 		{name: "./usr/lib/modules/" + testRelease + "/modules.dep", text: "kernel/fs/squashfs/squashfs.ko.xz:\nkernel/fs/overlayfs/overlay.ko:\n"},
-		{name: "./usr/lib/modules/" + testRelease + "/modules.builtin", text: "kernel/drivers/block/loop.ko\n"},
+		{name: "./usr/lib/modules/" + testRelease + "/modules.builtin",
+			text: "kernel/drivers/block/loop.ko\nkernel/drivers/md/dm-crypt.ko\n"},
 		{name: "./etc/hostname", text: "node\n"},
 	}
 }

@@ -121,9 +121,7 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	res.Warnings = append(res.Warnings, warnings...)
 	for _, k := range kernels {
 		res.Kernels = append(res.Kernels, fleet.Kernel{Name: k.release, Variant: specialWords(k.release) > 0})
-		if k.note != "" {
-			res.Notes = append(res.Notes, k.note)
-		}
+		res.Notes = append(res.Notes, k.notes...)
 	}
 
 	// Checks of the finished image.

@@ -29,7 +29,7 @@ type kernel struct {
 	bytes   []byte // its file
 
 	warnings []string
-	note     string // about where it comes from; may be ""
+	notes    []string // about where it comes from, and about what it lacks for some settings
 }
 
 const maxKernel = 256 << 20
@@ -79,6 +79,9 @@ func (c packedImage) checkKernel(ctx context.Context, k *kernel, offered []strin
 		k.warnings = append(k.warnings, "nodes may not boot: "+err.Error())
 	}
 	if err := c.checkDrivers(ctx, *k); err != nil {
+		return nil, err
+	}
+	if err := c.noteEncryption(ctx, k); err != nil {
 		return nil, err
 	}
 	warnings, err := c.checkXattrs(*k)
@@ -135,8 +138,8 @@ func (c packedImage) kernel(ctx context.Context, f rootfs.KernelFile) (kernel, e
 	}
 	k := kernel{release: cmp.Or(file.release, f.Release), bytes: file.bytes}
 	if file.unified {
-		k.note = fmt.Sprintf("the kernel is taken from the EFI program /%s; "+
-			"nodes get no initramfs or kernel arguments from that program", f.Name)
+		k.notes = append(k.notes, fmt.Sprintf("the kernel is taken from the EFI program /%s; "+
+			"nodes get no initramfs or kernel arguments from that program", f.Name))
 	}
 	release, arch, err := identify(k.bytes)
 	if err != nil {

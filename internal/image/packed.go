@@ -78,26 +78,47 @@ func KernelConfig(fsys fs.FS, release string) ([]byte, error) {
 	return nil, fmt.Errorf("the configuration of kernel %s: %w", release, fs.ErrNotExist)
 }
 
-// checkDrivers returns an error unless the kernel has the drivers to mount the image, as modules or built in.
-func (c packedImage) checkDrivers(ctx context.Context, k kernel) error {
+// listDrivers returns the text of a kernel's lists of modules and of built-in drivers.
+func (c packedImage) listDrivers(ctx context.Context, k kernel) ([]byte, error) {
 	const most = 64 << 20
 	dep, err := c.read(ctx, path.Join(k.modules, "modules.dep"), most)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	all := dep
-	if name, f := c.tree.Resolve(path.Join(k.modules, "modules.builtin")); f != nil {
-		builtin, err := c.read(ctx, name, most)
-		if err != nil {
-			return err
-		}
-		all = append(append(dep, '\n'), builtin...)
+	name, f := c.tree.Resolve(path.Join(k.modules, "modules.builtin"))
+	if f == nil {
+		return dep, nil
+	}
+	builtin, err := c.read(ctx, name, most)
+	return append(append(dep, '\n'), builtin...), err
+}
+
+// hasDriver reports whether a result of listDrivers has a driver.
+func hasDriver(all []byte, driver string) bool {
+	return regexp.MustCompile(`(?m)(^|/)` + driver + `\.ko(\.gz|\.xz|\.zst)?(:|$)`).Match(all)
+}
+
+// noteEncryption adds a note to a kernel that cannot encrypt disks.
+func (c packedImage) noteEncryption(ctx context.Context, k *kernel) error {
+	all, err := c.listDrivers(ctx, *k)
+	if err == nil && !hasDriver(all, "dm-crypt") {
+		k.notes = append(k.notes, fmt.Sprintf("the kernel %s has no dm-crypt, which the setting encrypt_disks needs; "+
+			"to use that, install the rest of its modules, or a kernel with CONFIG_DM_CRYPT", k.release))
+	}
+	return err
+}
+
+// checkDrivers returns an error unless the kernel has the drivers to mount the image, as modules or built in.
+func (c packedImage) checkDrivers(ctx context.Context, k kernel) error {
+	all, err := c.listDrivers(ctx, k)
+	if err != nil {
+		return err
 	}
 	options := map[string]string{
 		"squashfs": "CONFIG_SQUASHFS", "overlay": "CONFIG_OVERLAY_FS", "loop": "CONFIG_BLK_DEV_LOOP",
 	}
 	for _, driver := range [...]string{"squashfs", "overlay", "loop"} {
-		if !regexp.MustCompile(`(?m)(^|/)` + driver + `\.ko(\.gz|\.xz|\.zst)?(:|$)`).Match(all) {
+		if !hasDriver(all, driver) {
 			config, _ := KernelConfig(c.fsys, k.release) // without it, missing modules are the likely cause
 			if option := options[driver]; hasLine(config, "# "+option+" is not set") {
 				return fmt.Errorf("the kernel %s was built without the %s driver: install a kernel that was built with %s",
