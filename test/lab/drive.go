@@ -115,3 +115,10 @@ func WithoutSystemd(ctx context.Context, tar, dir string) error {
 	_, err := output(exec.CommandContext(ctx, "sh", "-c", script, "sh", tar, dir, init))
 	return err
 }
+
+// EncryptionRootfs is StorageRootfs with cryptsetup and dmsetup, by which tests look at encrypted devices.
+func EncryptionRootfs(ctx context.Context, dir string, log Logf) (string, error) {
+	args := []string{"--include=mdadm,xfsprogs,e2fsprogs,cryptsetup-bin,dmsetup", trimModules,
+		`--customize-hook=cd "$1"; rm -rf usr/lib/python3* usr/bin/python3* usr/lib/*/libicudata*`}
+	return Release{Suite: "trixie", Name: "encryption", Args: args}.Rootfs(ctx, dir, log)
+}

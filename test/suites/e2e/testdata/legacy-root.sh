@@ -12,6 +12,7 @@ PAGE
 
 find "usr/lib/modules/$release/kernel" -type f |
 	grep -Ev '/(squashfs|overlay|loop|virtio[a-z_-]*|(net_)?failover|ext4|jbd2|mbcache|xfs|(lib)?crc[a-z0-9_-]*)\.ko' |
+	grep -Ev '/(dm-mod|dm-crypt|xts|ecb|aesni-intel|crypto_simd|cryptd)\.ko' |
 	grep -Ev '/(autofs4|configfs|fuse|nfnetlink|nvme(-core)?|t10-pi|md-mod|raid0|softdog|watchdog)\.ko' | xargs rm
 chroot . depmod "$release"
 rm -rf var/lib/selinux/* var/lib/dpkg usr/share/selinux usr/lib/udev/hwdb.* usr/lib/*/gconv usr/lib/*/perl-base \
