@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
@@ -266,7 +267,7 @@ func (d *disks) mount(ctx context.Context) {
 	}
 	local := diskplan.LocalFilesystems(d.manifest.Disks, d.found)
 	for at, f := range local {
-		local[at].Device = cmp.Or(d.manifest.Disks.EncryptedDevice(f), f.Device) // as in fstab
+		local[at].Device = cmp.Or(encryption.Device(d.manifest.Disks, f), f.Device) // as in fstab
 	}
 	if err := disksetup.Mask(local, d.newRoot, d.maskDir()); err != nil {
 		d.log.Error("disks: cannot keep systemd from mounting them", "err", host.OneLine(err))

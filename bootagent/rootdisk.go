@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
@@ -167,8 +168,8 @@ func (d *rootDisk) formatWritable(ctx context.Context, root string, encrypt bool
 		return err
 	}
 	defer func() { err = errors.Join(err, host.UnmountAll(root)) }()
-	if encrypt && d.writable != fleet.EncryptedWritable {
-		m := dmcrypt.Mapping{Path: fleet.EncryptedWritable, Backing: d.writable}
+	if encrypt && d.writable != encryption.Writable {
+		m := dmcrypt.Mapping{Path: encryption.Writable, Backing: d.writable}
 		if err := disksetup.Encrypt(ctx, root, m); err != nil {
 			return err
 		}

@@ -43,13 +43,6 @@ const (
 	ByPartLabel = "/dev/disk/by-partlabel/"
 )
 
-// The devices that the setting encrypt_disks puts on top of the array ScratchRAID and of two of those partitions.
-const (
-	encryptedScratch  = "/dev/mapper/samara-scratch"
-	encryptedSwap     = "/dev/mapper/" + SwapLabel
-	EncryptedWritable = "/dev/mapper/" + WritableLabel
-)
-
 // noDisks is the value of scratch, swap or cache with which a node overrides that of its profile.
 const noDisks = "none"
 
@@ -69,19 +62,6 @@ type DiskLayout struct {
 	// Encrypt means that scratch, swap and the writable layer are used only through dm-crypt. An agent that ignores it
 	// would write plain text, so only one with EnrollRequest.Encrypts gets such a layout.
 	Encrypt bool `json:"encrypt,omitempty"`
-}
-
-// EncryptedDevice returns the path of the device that is mounted in place of that of f, or "" if f is not encrypted.
-func (l DiskLayout) EncryptedDevice(f Filesystem) string {
-	switch {
-	case !l.Encrypt || f.Format == "none":
-		return ""
-	case f.Device == RAID{Name: ScratchRAID}.Device():
-		return encryptedScratch
-	case f.Device == ByPartLabel+SwapLabel:
-		return encryptedSwap
-	}
-	return ""
 }
 
 // A DiskShare is space on one of the disks that a selector matches.
@@ -129,8 +109,7 @@ func (s Settings) DiskLayout() DiskLayout {
 	if l.Encrypt = isOn(s.EncryptDisks) && l.UsesDisks(); l.Encrypt {
 		l.Filesystems = slices.Clone(l.Filesystems) // they may be those of s
 		for at, f := range l.Filesystems {
-			// No later boot can read it. The swap partition holds no data, and so needs no wipe setting.
-			if device := l.EncryptedDevice(f); device == encryptedScratch || device != "" && f.Format != "swap" {
+			if f.Device == (RAID{Name: ScratchRAID}).Device() && f.Format != "none" { // no later boot can read it
 				l.Filesystems[at].Wipe = new(true)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 )
 
@@ -14,11 +15,11 @@ func encryptionGaps(s fleet.Settings) (warnings []string) {
 		return nil
 	}
 	l := s.DiskLayout()
-	if !diskplan.Encrypts(l) {
+	if !encryption.IsUsed(l) {
 		return []string{"encrypt_disks has no effect without scratch, swap or the root mode disk; set one of them"}
 	}
 	for _, f := range l.Filesystems {
-		if f.Path != "" && f.Format != "swap" && l.EncryptedDevice(f) == "" {
+		if f.Path != "" && f.Format != "swap" && encryption.Device(l, f) == "" {
 			warnings = append(warnings, "the filesystem at "+f.Path+" stays plain text; "+
 				"encrypt_disks covers only scratch, swap and the writable layer")
 		}
@@ -43,9 +44,9 @@ func savesCrashDumps(s fleet.Settings) bool {
 // encryptionSwitch returns the warnings about a change of layout that switches encryption on or off.
 func encryptionSwitch(old, l fleet.DiskLayout) []string {
 	switch {
-	case !diskplan.Encrypts(old) && diskplan.Encrypts(l):
+	case !encryption.IsUsed(old) && encryption.IsUsed(l):
 		return []string{"encrypt_disks applies from the next boot on; " + diskplan.OlderPlainText}
-	case diskplan.Encrypts(old) && !l.Encrypt:
+	case encryption.IsUsed(old) && !l.Encrypt:
 		return []string{"encrypt_disks is switched off, so the next boot writes to the disks in plain text"}
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 )
@@ -129,7 +130,7 @@ func FilesystemsOf(s fleet.State, n fleet.Node) []fleet.Filesystem {
 	}
 	var all []fleet.Filesystem
 	for _, f := range l.Filesystems {
-		encrypted := l.EncryptedDevice(f)
+		encrypted := encryption.Device(l, f)
 		if f.Device = cmp.Or(encrypted, f.Device); encrypted != "" || f.Format != "swap" {
 			all = append(all, f)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 )
 
 // Check returns what is wrong with a layout on any hardware.
@@ -119,15 +120,9 @@ func checkFilesystem(f fleet.Filesystem, before []fleet.Filesystem) error {
 	return nil
 }
 
-// Encrypts reports whether a layout has a device to encrypt.
-func Encrypts(l fleet.DiskLayout) bool {
-	isEncrypted := func(f fleet.Filesystem) bool { return l.EncryptedDevice(f) != "" }
-	return l.Encrypt && l.Root == fleet.RootDisk || slices.ContainsFunc(l.Filesystems, isEncrypted)
-}
-
 // checkEncryption refuses a filesystem that a node with encrypt_disks cannot have.
 func checkEncryption(l fleet.DiskLayout, f fleet.Filesystem) error {
-	switch encrypted := l.EncryptedDevice(f) != ""; {
+	switch encrypted := encryption.Device(l, f) != ""; {
 	case encrypted && f.Format == "":
 		return errors.New("encrypt_disks empties it at each boot, and it has no format; set one, such as xfs")
 	case l.Encrypt && !encrypted && f.Format == formatSwap:
@@ -245,7 +240,7 @@ func Modules(l fleet.DiskLayout) []string {
 			names = append(names, family(f.Format))
 		}
 	}
-	if Encrypts(l) {
+	if encryption.IsUsed(l) {
 		names = append(names, "dm-crypt")
 	}
 	return sortedSet(names)

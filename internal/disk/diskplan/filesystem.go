@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 )
 
 // Formats that are no filesystems.
@@ -97,7 +98,7 @@ func (p *planner) planFilesystem(f fleet.Filesystem) error {
 		f.UUID = cmp.Or(f.UUID, uuid)
 	}
 	volume := Volume{Device: v.Device, Filesystem: f, Type: cmp.Or(f.Format, v.content.Type), Mount: mountsEarly(f)}
-	volume.Encrypted = p.layout.EncryptedDevice(f)
+	volume.Encrypted = encryption.Device(p.layout, f)
 	if err := p.planFormat(&volume, v); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
@@ -56,7 +57,7 @@ func verify(l fleet.DiskLayout) error {
 		if !diskplan.IsMounted(f) || diskplan.HasOption(f, "nofail") {
 			continue
 		}
-		f.Device = cmp.Or(l.EncryptedDevice(f), f.Device)
+		f.Device = cmp.Or(encryption.Device(l, f), f.Device)
 		if fault := filesystemFault(f); fault != "" {
 			lacking = append(lacking, f.Device+" "+fault)
 		}

@@ -41,6 +41,7 @@ var agentPackages = []string{
 	"lib/loop", "lib/meminfo", "lib/mounttable", "lib/orderedset", "lib/patience", "lib/phrase", "lib/retry",
 	"lib/rootpath", "lib/sysfs", "lib/textdiff", "node/faults", "node/hwfault", "node/nodelog", "node/parts",
 	"node/reportloop",
+	"config/encryption", "disk/dmcrypt",
 	"overlay/drift", "overlay/reconcile", "swarm/delta", "swarm/download",
 }
 

@@ -1,0 +1,35 @@
+// Package encryption says what the setting encrypt_disks covers, and names the encrypted devices. Controllers write
+// these names into fstab, and agents make the devices.
+package encryption
+
+import (
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// The encrypted devices, which lie on the array of scratch and on the partitions with these labels.
+const (
+	scratch  = "/dev/mapper/samara-scratch"
+	swap     = "/dev/mapper/" + fleet.SwapLabel
+	Writable = "/dev/mapper/" + fleet.WritableLabel
+)
+
+// Device returns the path of the device that is mounted in place of that of f, or "" if l does not encrypt f.
+func Device(l fleet.DiskLayout, f fleet.Filesystem) string {
+	switch {
+	case !l.Encrypt:
+		return ""
+	case f.Device == fleet.RAID{Name: fleet.ScratchRAID}.Device() && f.Format != "none":
+		return scratch
+	case f.Device == fleet.ByPartLabel+fleet.SwapLabel && f.Format == "swap":
+		return swap
+	}
+	return ""
+}
+
+// IsUsed reports whether a layout has a device to encrypt.
+func IsUsed(l fleet.DiskLayout) bool {
+	isEncrypted := func(f fleet.Filesystem) bool { return Device(l, f) != "" }
+	return l.Encrypt && l.Root == fleet.RootDisk || slices.ContainsFunc(l.Filesystems, isEncrypted)
+}
