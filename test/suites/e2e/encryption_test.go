@@ -63,7 +63,6 @@ func TestEncryptedDisks(t *testing.T) {
 		}},
 		stage{"switching it off needs no wipe setting", s.scratchIsPlainAgain},
 		stage{"without dm-crypt, the node goes without the space", s.nothingFallsBackToPlainText},
-		stage{"a mirror and a root in a tmpfs", s.mirrorIsEncrypted},
 	)
 }
 
@@ -157,11 +156,12 @@ func (s *encryptionScene) nothingFallsBackToPlainText(t *testing.T) {
 	// The boot before has left plain xfs and swap, which nothing may find now.
 	s.wantOutput(t, s.g, `swapon --noheadings; grep -E '^/dev/(md|nvme|dm|mapper)' /proc/mounts; ls /dev/mapper
 		blkid -p -o value -s TYPE /dev/md/scratch /dev/disk/by-partlabel/samara-*; true`, "control")
-	s.mustRun(t, "node", "set", s.g.Name, "--remove-kernel-arg", "module_blacklist=dm_crypt")
 }
 
-func (s *encryptionScene) mirrorIsEncrypted(t *testing.T) {
-	s.mustRun(t, "node", "set", s.g.Name, "--root", "tmpfs", "--scratch-wipe", "--raid", "scratch", "--raid-level", "raid1")
+func TestEncryptedMirrorBelowARootInATmpfs(t *testing.T) {
+	t.Parallel()
+	s := newEncryptionScene(t, "cryptmirror", false, "--encrypt-disks", "--root", "tmpfs",
+		"--raid", "scratch", "--raid-level", "raid1")
 	s.mustReboot(t, s.g)
 	s.wantOutput(t, s.g, "findmnt -no FSTYPE /; grep -o 'active raid1' /proc/mdstat", "tmpfs active raid1")
 	s.wantEncrypted(t, "samara-scratch", "samara-swap")
