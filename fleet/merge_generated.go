@@ -61,6 +61,7 @@ func (s *Settings) mergeFields(over *Settings) {
 	override(&s.LocalBoot, over.LocalBoot)
 	override(&s.ReadyPort, over.ReadyPort)
 	s.FaultClass = mergeMaps(s.FaultClass, over.FaultClass, laterText)
+	override(&s.EncryptDisks, over.EncryptDisks)
 }
 
 func (i *Interface) mergeFields(over *Interface) {

@@ -292,6 +292,7 @@ declare namespace Api {
     files?: FileDifference[];
     kind: string;
     name: string;
+    nodes?: string;
   }
   interface Disk {
     device: string;
@@ -779,6 +780,7 @@ declare namespace Api {
     down?: string;
     drain?: string;
     drift?: string;
+    encrypt_disks?: boolean;
     ended?: boolean;
     failure?: string;
     fault_class?: Record<string, string>;
@@ -1132,6 +1134,7 @@ declare namespace Api {
     disks?: Disk[];
     drain?: string;
     drift?: string;
+    encrypt_disks?: boolean;
     fault_class?: Record<string, string>;
     filesystems?: Filesystem[];
     firmware?: Record<string, string>;
