@@ -9,9 +9,10 @@ import (
 	"testing"
 )
 
-// modulesOf are the least modules of a kernel that nodes can boot.
+// modulesOf are the least modules of a kernel whose import has no warning or note.
 func modulesOf(release string) tarFile {
-	return tarFile{name: "usr/lib/modules/" + release + "/modules.dep", text: "fs/squashfs.ko:\nfs/overlay.ko:\nblock/loop.ko:\n"}
+	const modules = "fs/squashfs.ko:\nfs/overlay.ko:\nblock/loop.ko:\nmd/dm-crypt.ko:\n"
+	return tarFile{name: "usr/lib/modules/" + release + "/modules.dep", text: modules}
 }
 
 // withKernels returns the files of an image that has these kernels in /boot, with their modules.
@@ -89,5 +90,13 @@ func TestKernelsOfAnImage(t *testing.T) {
 			}
 			wantWarnings(t, append(r.Warnings, r.Notes...), c.warns...)
 		})
+	}
+}
+
+func TestImportNotesAKernelWithoutDMCrypt(t *testing.T) {
+	builtin := tarFile{name: "./usr/lib/modules/" + testRelease + "/modules.builtin", text: "loop.ko\n"}
+	r := importTar(t, openStore(t), ordered(t, append(without(bootable(), "modules.builtin"), builtin)), Options{})
+	if notes := strings.Join(r.Notes, "\n"); !strings.Contains(notes, testRelease+" has no dm-crypt") {
+		t.Errorf("got the notes %q, want one about dm-crypt", notes)
 	}
 }

@@ -87,11 +87,3 @@ func compressed(t *testing.T, b []byte, pack func(io.Writer) (io.WriteCloser, er
 	must(t, w.Close())
 	return out.Bytes()
 }
-
-func TestImportNotesAKernelWithoutDMCrypt(t *testing.T) {
-	builtin := tarFile{name: "./usr/lib/modules/" + testRelease + "/modules.builtin", text: "loop.ko\n"}
-	r := importTar(t, openStore(t), ordered(t, append(without(bootable(), "modules.builtin"), builtin)), Options{})
-	if notes := strings.Join(r.Notes, "\n"); !strings.Contains(notes, testRelease+" has no dm-crypt") {
-		t.Errorf("got the notes %q, want one about dm-crypt", notes)
-	}
-}
