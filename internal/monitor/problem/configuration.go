@@ -197,6 +197,8 @@ func ofFiles(prefix string, f overlay.Finding) []finding {
 	fix := "correct the overlay or the setting that is named"
 	if f.Unavailable {
 		fix = "import again what this controller cannot read, unless it can fetch that from another one"
+	} else if f.Level == overlay.Waiting {
+		fix = "set the secret that is named"
 	}
 	one := report(f.Overlay, prefix+f.Public().What(), fix+"; samara overlay check lists every such failure")
 	one.secret = prefix + f.What()
