@@ -25,7 +25,8 @@ func TestChangesOfEncryptionAreWarnedOf(t *testing.T) {
 		"as before":               {on + "kernel_args=crashkernel=1G", on + "kernel_args=crashkernel=1G rack=r1", ""},
 	} {
 		before := apply(t, newCluster(t), fleet.Put(node(t, "n1", c.before)))
-		change := Change{Before: before, After: apply(t, before, fleet.Put(node(t, "n1", c.after))), Nodes: []string{"n1"}}
+		after := apply(t, before, fleet.Put(node(t, "n1", c.after)))
+		change := Change{Before: before, After: after, Nodes: []string{"n1"}}
 		warnings, err := machines(2).Check(t.Context(), change)
 		got := strings.Join(warnings, "\n")
 		if err != nil || (got == "") != (c.warning == "") || !strings.Contains(got, c.warning) {
