@@ -50,7 +50,8 @@ type Operation struct {
 	// A node has the actions "request replacement for" and "cancel replacement for".
 	// A node also has the actions "order wipe of", "cancel wipe of", "finish wipe of" and "fail wipe of".
 
-	// Of secret files, which also have the actions restore and forget: the version that each had before.
+	// Of secret files, which also have the actions restore and forget: the version that each had before. An operation
+	// on the secrets of nodes has only their paths here.
 	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`
 
 	// Those of a user; a group of single sign-on has the first two:

@@ -44,7 +44,7 @@ func (s State) For(node string) State {
 	}
 	then, cluster := *held, *s.cluster
 	cluster.AuthorizedKeys, cluster.Seeding = then.cluster.AuthorizedKeys, then.cluster.Seeding
-	then.cluster, then.images, then.secrets = &cluster, s.images, s.secrets
+	then.cluster, then.images, then.secrets, then.nodeSecrets = &cluster, s.images, s.secrets, s.nodeSecrets
 	if was := s.HeldAs(node); was != node {
 		return then.withNodeRenamed(was, node)
 	}

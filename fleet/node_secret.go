@@ -214,7 +214,8 @@ func (e *editor) moveNodeSecrets(c Edit) {
 	}
 }
 
-// recoverNodeSecrets applies Edit.NodeSecretsOf. A node keeps the secrets that it has got in the meantime.
+// recoverNodeSecrets applies Edit.NodeSecretsOf. What a later node of the same name has got in the meantime may be the
+// key of another machine, so that is only kept as the previous content.
 func (e *editor) recoverNodeSecrets(c Edit) {
 	if c.NodeSecretsOf == 0 {
 		return
@@ -233,8 +234,10 @@ func (e *editor) recoverNodeSecrets(c Edit) {
 		}
 		e.nodeSecrets = e.nodeSecrets.drop(n)
 		n.Node, n.Deleted, n.Revision = owner, 0, e.rev
-		for _, f := range e.NodeSecrets(owner).Files {
-			n = n.with(f)
+		for _, later := range e.NodeSecrets(owner).Files {
+			if f, _ := n.File(later.Path); later.Present.Size > 0 {
+				n = n.with(NodeSecret{Path: later.Path, Present: f.Present, Previous: later.Present, Revision: e.rev})
+			}
 		}
 		e.nodeSecrets, recovered = e.nodeSecrets.put(n), append(recovered, owner)
 	}

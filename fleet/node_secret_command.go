@@ -69,8 +69,8 @@ func (s State) stagedPieces(upload string, count int) ([]*stagedPiece, error) {
 	case len(staged) == count && staged[0].Upload == upload:
 		return staged, nil
 	}
-	return nil, fmt.Errorf("secrets of nodes %w: another command has stored or forgotten some at the same time, "+
-		"and this one has changed nothing; repeat it", ErrConflict)
+	return nil, fmt.Errorf("the upload of secrets %w: another command has stored or forgotten some at the same time, "+
+		"so this one has stored none; repeat it", ErrConflict)
 }
 
 // SetNodeSecrets adds or replaces secrets of nodes, all or none: those in the pieces of an upload, and its own. What
@@ -124,13 +124,20 @@ func (c SetNodeSecrets) apply(s State, a entryContext) (State, error) {
 			"what nodes share only once, or delete and forget others", ErrInvalid, after.bytes>>20+1,
 			MaxNodeSecretBytes>>20)
 	}
-	path := strings.Join(slices.Sorted(maps.Keys(paths)), ",")
-	s.operation = nodeSecretOperation("set", path, slices.Collect(maps.Keys(nodes)))
+	s.operation = nodeSecretOperation("set", slices.Collect(maps.Keys(nodes)), slices.Sorted(maps.Keys(paths))...)
 	return s, nil
 }
 
-func nodeSecretOperation(action SecretAction, path string, nodes []string) *Operation {
-	return &Operation{Kind: ObjectNode, Name: FoldNames(nodes), Action: string(action) + " secret " + path + " of"}
+// nodeSecretOperation returns the record of an action. Its Secrets are the paths at which nodes get other contents.
+func nodeSecretOperation(action SecretAction, nodes []string, paths ...string) *Operation {
+	o := &Operation{Kind: ObjectNode, Name: FoldNames(nodes)}
+	if o.Action = fmt.Sprintf("%s secret %s of", action, strings.Join(paths, ",")); action == SecretForget {
+		return o
+	}
+	for _, path := range paths {
+		o.Secrets = append(o.Secrets, SecretVersion{Path: path})
+	}
+	return o
 }
 
 // A SecretAction is what ChangeNodeSecret does.
@@ -192,7 +199,7 @@ func (c ChangeNodeSecret) apply(s State, a entryContext) (State, error) {
 		}
 	}
 	if len(nodes) > 0 {
-		s.operation = nodeSecretOperation(c.Action, c.Path, nodes)
+		s.operation = nodeSecretOperation(c.Action, nodes, c.Path)
 	}
 	return s, nil
 }

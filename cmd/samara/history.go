@@ -188,7 +188,8 @@ A rollback that deletes something asks first, if input and output are terminals.
 Secret files that have changed since are named and stay as they are, because one
 may have been replaced after a leak. --secrets restores them too, and deletes those
 that were added since. A secret file keeps one previous content: a warning names
-each file whose content of that revision is gone.`,
+each file whose content of that revision is gone. The secrets that nodes have for
+themselves come back with a deleted node, and otherwise stay, also with --secrets.`,
 		Example: `  samara rollback 1199 --dry-run
   samara rollback 1199 --secrets
   samara rollback 1199 -m 'the new kernel does not boot'`,

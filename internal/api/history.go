@@ -140,6 +140,7 @@ func (h ConfigHandler) compare(_ context.Context, r *Request, _ None) (Compariso
 	}
 	c := difference.Comparer{Before: before, After: after, Inventory: h.Changer.Inventory}
 	changed := append(c.Differences(c.Changed()), secretDifferences(r.State, from, to)...)
+	changed = append(changed, recordedNodeSecrets(r.State, from, to)...)
 	h.Changer.compareContents(r, EditOptions{}, changed, before, after)
 	return Comparison{From: from, To: to, Changed: changed, Effects: c.Effects(changed)}, nil
 }

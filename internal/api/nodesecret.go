@@ -216,14 +216,33 @@ func (ch *Changer) changeNodeSecret(
 	if action == fleet.SecretForget {
 		nodes := cmp.Or(hostlist.Fold(c.Nodes), "deleted nodes")
 		done.Changed = []Difference{{Kind: "previous secret", Name: path, Action: "delete", Nodes: nodes}}
+		done.Warnings = append(done.Warnings, nodesecrets.LeftoverWarnings(r.State, c)...)
 	}
 	return done, err
+}
+
+// recordedNodeSecrets returns the secrets of nodes that the history has changed between two revisions.
+func recordedNodeSecrets(state fleet.State, from, to fleet.Revision) (all []Difference) {
+	seen := map[[2]string]bool{}
+	for r := range state.Records() {
+		o := r.Operation
+		if o == nil || o.Kind != fleet.ObjectNode || r.Revision <= min(from, to) || r.Revision > max(from, to) {
+			continue
+		}
+		for _, v := range o.Secrets {
+			if key := [2]string{v.Path, o.Name}; !seen[key] {
+				seen[key] = true
+				all = append(all, Difference{Kind: fleet.ObjectSecret, Name: v.Path, Action: "set", Nodes: o.Name})
+			}
+		}
+	}
+	return all
 }
 
 // nodeSecretDifferences returns the secrets of nodes that a command has changed between two states.
 func nodeSecretDifferences(c fleet.Command, before, after fleet.State) []Difference {
 	all := []Difference{}
-	owners := nodesecrets.Owners(c)
+	owners := nodesecrets.Owners(c, before, after)
 	for _, path := range slices.Sorted(maps.Keys(owners)) {
 		nodes := map[string][]string{}
 		for _, node := range owners[path] {

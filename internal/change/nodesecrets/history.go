@@ -1,6 +1,7 @@
 package nodesecrets
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,6 +33,26 @@ func Recover(s fleet.State, edit fleet.Edit, rev fleet.Revision, others bool) fl
 	return edit
 }
 
+// recovered returns the nodes that have got secrets back by the result of Recover, by path.
+func recovered(edit fleet.Edit, before, after fleet.State) map[string][]string {
+	owners, isRenamed := map[string][]string{}, map[string]bool{}
+	for _, r := range edit.Renames {
+		isRenamed[r.To] = true
+	}
+	for _, o := range edit.Puts {
+		if o.Node == nil || isRenamed[o.Node.Name] {
+			continue
+		}
+		was, is := before.NodeSecrets(o.Node.Name), after.NodeSecrets(o.Node.Name)
+		for _, f := range is.Files {
+			if old, _ := was.File(f.Path); !bytes.Equal(old.Present.Sealed, f.Present.Sealed) {
+				owners[f.Path] = append(owners[f.Path], is.Node)
+			}
+		}
+	}
+	return owners
+}
+
 // EditWarnings names the nodes with secrets that an edit has deleted or renamed between two states.
 func EditWarnings(before, after fleet.State, edit fleet.Edit) (warnings []string) {
 	if len(edit.Deletes)+len(edit.Renames) == 0 {
@@ -46,11 +67,11 @@ func EditWarnings(before, after fleet.State, edit fleet.Edit) (warnings []string
 		}
 	}
 	if len(deleted) > 0 {
-		warnings = append(warnings, fleet.NodeRange(deleted)+": their own secrets go with them; a rollback or a revert "+
-			"brings those back, but a new node of the same name does not get them")
+		warnings = append(warnings, "the secrets of "+fleet.NodeRange(deleted)+" are deleted too; a rollback or a revert "+
+			"brings them back, but a new node of the same name does not get them")
 	}
 	if len(renamed) > 0 {
-		warnings = append(warnings, fleet.NodeRange(renamed)+": their own secrets follow the rename; replace those that "+
+		warnings = append(warnings, "the secrets of "+fleet.NodeRange(renamed)+" follow the rename; replace those that "+
 			"are made for one name, such as a keytab, with samara secret set PATH FILE --nodes NODE")
 	}
 	return warnings

@@ -57,9 +57,13 @@ func Split(e fleet.Entry) (pieces []fleet.Entry, last fleet.Entry) {
 	return pieces, e
 }
 
-// Owners returns the nodes to which a command gives other contents, by path.
-func Owners(c fleet.Command) map[string][]string {
+// Owners returns the nodes to which a command has given other contents between two states, by path. It leaves out
+// renamed nodes.
+func Owners(c fleet.Command, before, after fleet.State) map[string][]string {
 	owners := map[string][]string{}
+	if edit, ok := c.(fleet.Edit); ok && edit.NodeSecretsOf != 0 {
+		owners = recovered(edit, before, after)
+	}
 	if change, ok := c.(fleet.ChangeNodeSecret); ok && change.Action != fleet.SecretForget {
 		owners[change.Path] = change.Nodes
 	}
@@ -113,6 +117,24 @@ func Plan(s fleet.State, action fleet.SecretAction, path string, nodes []string)
 	return c, nil
 }
 
+// LeftoverWarnings names the deleted nodes whose secret a command removes for good.
+func LeftoverWarnings(s fleet.State, c fleet.ChangeNodeSecret) []string {
+	if !c.Leftovers {
+		return nil
+	}
+	var deleted []string
+	for n := range s.AllNodeSecrets() {
+		if f, _ := n.File(c.Path); n.Deleted != 0 && f.Present.Size > 0 {
+			deleted = append(deleted, n.Node)
+		}
+	}
+	if len(deleted) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("this also removes secret %s of the deleted %s, and no rollback brings that back; "+
+		"to keep it, name other nodes with --nodes", c.Path, fleet.NodeRange(deleted))}
+}
+
 // Exists reports whether the state has any content of a path, be it a previous one or that of a deleted node.
 func Exists(s fleet.State, path string) bool {
 	for n := range s.AllNodeSecrets() {
@@ -134,9 +156,9 @@ func LackingWarnings(s fleet.State, path string, given map[string][]byte) []stri
 	if len(lacking) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("%s: no secret %s of their own", fleet.NodeRange(lacking), path)
+	text := fmt.Sprintf("there is no own secret %s for %s", path, fleet.NodeRange(lacking))
 	if _, shared := s.SecretFile(path); shared {
-		text += ", so their templates get the shared one"
+		text += ", where templates get the shared one"
 	}
 	return []string{fmt.Sprintf("%s; add it with samara secret set %s FILE --nodes NODE", text, phrase.ShellWord(path))}
 }

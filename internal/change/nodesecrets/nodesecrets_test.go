@@ -138,7 +138,16 @@ func TestSecretsStayWithTheirNode(t *testing.T) {
 		"a rollback after it has got a new keytab, too": {func(s *site) {
 			s.do(remove("n1"), fleet.Put(machine("n1", 1)), set("n1=new"))
 			s.rollback(s.start)
-		}, "n1=new n2=b"},
+		}, "n1=a n2=b"},
+		"a rollback after another machine has had the name": {func(s *site) {
+			s.do(remove("n1"), fleet.Put(machine("n1", 9)), set("n1=other"))
+			s.rollback(s.start)
+		}, "n1=a n2=b"},
+		"a restore after that": {func(s *site) {
+			s.do(remove("n1"), fleet.Put(machine("n1", 9)), set("n1=other"))
+			s.rollback(s.start)
+			s.act(fleet.SecretRestore)
+		}, "n1=other n2=b"},
 		"a rollback past a later namesake": {func(s *site) {
 			s.do(remove("n3"), fleet.Put(machine("n3", 9)), set("n3=other"), remove("n3"))
 			s.rollback(s.start)

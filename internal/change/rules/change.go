@@ -27,7 +27,7 @@ func NewChange(s fleet.State, e fleet.Entry) (Change, error) {
 	}
 	c := Change{Before: s, After: after}
 	c.Edit, _ = e.Command.(fleet.Edit)
-	c.Nodes = c.touched(nodesecrets.Owners(e.Command))
+	c.Nodes = c.touched(nodesecrets.Owners(e.Command, s, after))
 	return c, nil
 }
 
