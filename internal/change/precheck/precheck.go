@@ -86,14 +86,16 @@ func (c Checker) checks(e fleet.Entry) []check {
 		c.proveFiles,
 	}
 	switch command := e.Command.(type) {
-	case fleet.Edit, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+	case fleet.Edit, fleet.SetOverlayVersion:
 		return configuration
+	case fleet.DeleteSecretFile:
+		return append([]check{c.proveHeldFiles}, configuration...)
 	case fleet.SetSecretFile:
 		return append([]check{func(_ context.Context, change rules.Change) ([]string, error) {
 			return nodesecrets.CheckShared(change.Before, command.File.Path)
 		}}, configuration...)
 	case fleet.SetNodeSecrets, fleet.ChangeNodeSecret:
-		return []check{c.proveFiles}
+		return []check{c.proveHeldFiles, c.proveFiles}
 	case fleet.HoldNodes:
 		return []check{func(ctx context.Context, change rules.Change) ([]string, error) {
 			change.Nodes = command.Names

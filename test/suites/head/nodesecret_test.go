@@ -93,13 +93,20 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 	h.refused(t, 2, "each node needs its own secret", "secret", "delete", keytab, "--nodes", "n1", "--yes")
 
 	before := h.lastRevision(t)
-	out = h.prints(t, "node x: their own secrets follow the rename", "node", "rename", "n1", "x")
+	out = h.prints(t, "the secrets of node x follow the rename", "node", "rename", "n1", "x")
 	h.wantKeytabs(t, "x=Zq1first")
 	h.try(t, out, "samara secret set PATH FILE --nodes NODE", "PATH=/etc/other", "FILE="+third, "NODE=x")
-	h.prints(t, "nodes n2,x: their own secrets go with them", "node", "delete", "x,n2", "--yes")
+	h.prints(t, "the secrets of nodes n2,x are deleted too", "node", "delete", "x,n2", "--yes")
 	h.prints(t, "n2 (deleted)", "secret", "list")
-	h.samara(t, "rollback", before, "--yes")
+	h.prints(t, "also removes secret /etc/krb5.keytab of the deleted nodes n2,x", "secret", "forget", keytab, "--dry-run")
+	h.prints(t, "added secret /etc/krb5.keytab of n[1-2]", "rollback", before, "--yes")
 	h.wantKeytabs(t, "n1=Zq1first", "n2=Zq2second")
+	h.prints(t, "set secret /etc/other of x", "diff", before)
+
+	// A held node still has the template that the others have lost.
+	h.samara(t, "node", "hold", "n3")
+	h.samara(t, "node", "unset", "n3", "--system-overlays")
+	h.refused(t, 2, "as held at revision", "secret", "delete", keytab, "--nodes", "n3", "--yes")
 
 	viewer := filepath.Join(t.TempDir(), "eva")
 	h.samara(t, "user", "add", "eva", "--role", "viewer", "--dir", viewer)
