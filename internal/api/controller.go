@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
@@ -133,7 +134,7 @@ func (t *TokenRequest) validate(*Request) error {
 // Lives of a JoinToken: what is meant by None, and what can be asked for.
 const (
 	DefaultTokenLife = time.Hour
-	MaxTokenLife     = 7 * 24 * time.Hour
+	MaxTokenLife     = access.MaxTokenLife
 )
 
 // A TransferRequest asks to hand over the leadership.

@@ -60,6 +60,7 @@ func leftovers(state fleet.State, who string, authors []string, now time.Time) (
 			users = append(users, fmt.Sprintf("%s (%s)", u.Name, u.Role))
 		}
 	}
+	webhooks, tokens := recordedLeftovers(state, isTheirs, now)
 	const most = 10
 	warn := func(what, list, command string) {
 		if list != "" {
@@ -72,5 +73,29 @@ func leftovers(state fleet.State, who string, authors []string, now time.Time) (
 	warn("the planned outages", phrase.List(outages, most), "samara operation list")
 	warn("the operations", phrase.List(operations, most), "samara operation list")
 	warn("certificates of the users", phrase.List(users, most), "samara user list")
+	warn("the webhooks", phrase.List(webhooks, most), "samara webhook list")
+	warn("tokens with which a controller may still join, made on", phrase.List(tokens, most), "samara controller list")
 	return warnings
+}
+
+// MaxTokenLife bounds the time for which a token lets a controller join.
+const MaxTokenLife = 7 * 24 * time.Hour
+
+// recordedLeftovers returns what only the history attributes to somebody: the names of webhooks, and the times of the
+// join tokens that may not have expired.
+func recordedLeftovers(state fleet.State, isTheirs func(author string) bool, now time.Time) (webhooks, tokens []string) {
+	for r := range state.Records() {
+		if !isTheirs(r.Author) {
+			continue
+		}
+		if r.Kind == (fleet.AddJoinToken{}).Kind() && now.Sub(r.At) < MaxTokenLife {
+			tokens = append(tokens, r.At.Format("2006-01-02 15:04 MST"))
+		}
+		for w := range state.Webhooks() {
+			if w.Revision == r.Revision {
+				webhooks = append(webhooks, w.Name)
+			}
+		}
+	}
+	return webhooks, tokens
 }
