@@ -100,6 +100,10 @@ func formatHostKeyChange(c api.HostKeyChange, step fleet.HostKeyStep) string {
 	if c.Changed && c.DryRun {
 		return "plan: " + hostKeyActions()[step] + "\n"
 	}
+	if !c.Changed && c.Progress.Step == "" {
+		return "nothing to change: no rotation of the SSH host keys is in progress\n" +
+			"to start one: samara cluster rotate-host-keys\n"
+	}
 	lines := append([]string{hostKeyStages()[c.Progress.Step]}, c.Progress.Warnings()...)
 	if c.Progress.Step != fleet.HostKeysSwitch {
 		lines = append(lines, "to update the list on each other machine that logs in to nodes: samara hosts --write")
