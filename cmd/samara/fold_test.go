@@ -107,7 +107,7 @@ func TestFoldedPlanEndsWithWipesDeletionsRebootsAndWarnings(t *testing.T) {
 	ch.Effects = []api.Effect{{
 		Nodes: []string{"n73"}, Fields: []api.Field{{Name: "rack", Is: "r1"}, {Name: "cache_wipe", Is: "true"}},
 	}}
-	const want = `… and 75 more lines
+	const want = `… and 77 more lines
 set node n90: scratch_wipe true
 set node n91: encrypt_disks true -> false
 via profiles, node n73: cache_wipe true

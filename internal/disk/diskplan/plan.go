@@ -266,7 +266,7 @@ func (p *planner) planCache() error {
 }
 
 // OlderPlainText is what a plan says about each device that it encrypts.
-const OlderPlainText = "older plain text stays on the disk until samara node wipe erases it"
+const OlderPlainText = "older plain text stays on the disk until you order a wipe"
 
 const encryptIt = "encrypt it with a key for one boot, and format it"
 
