@@ -198,24 +198,24 @@ func (h SecretHandler) changeNodeSecret(ctx context.Context, r *Request, c NodeS
 	if err != nil {
 		return Change{}, err
 	}
-	return h.Changer.changeNodeSecret(ctx, r, c.Action, c.Path, nodes)
+	return h.Changer.changeNodeSecret(ctx, r, c.Action, nodesecrets.Target{Path: c.Path, Nodes: nodes})
 }
 
 // changeNodeSecret makes the change of nodesecrets.Plan.
 func (ch *Changer) changeNodeSecret(
-	ctx context.Context, r *Request, action fleet.SecretAction, path string, nodes []string,
+	ctx context.Context, r *Request, action fleet.SecretAction, of nodesecrets.Target,
 ) (Change, error) {
 	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun {
 		return Change{Revision: outcome.Revision, Changed: []Difference{}}, outcome.Err()
 	}
-	c, err := nodesecrets.Plan(r.State, action, path, nodes)
+	c, err := nodesecrets.Plan(r.State, action, of.Path, of.Nodes)
 	if err != nil {
 		return Change{}, err
 	}
 	done, err := ch.Change(ctx, r, c)
 	if action == fleet.SecretForget {
 		nodes := cmp.Or(hostlist.Fold(c.Nodes), "deleted nodes")
-		done.Changed = []Difference{{Kind: "previous secret", Name: path, Action: "delete", Nodes: nodes}}
+		done.Changed = []Difference{{Kind: "previous secret", Name: c.Path, Action: "delete", Nodes: nodes}}
 		done.Warnings = append(done.Warnings, nodesecrets.LeftoverWarnings(r.State, c)...)
 	}
 	return done, err

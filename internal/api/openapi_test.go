@@ -262,6 +262,9 @@ func describedRig(t *testing.T) *rig {
 		fleet.AddCertificate{Name: "tom", Role: fleet.UserTechnician, Nodes: "n3", Serial: "2f", Expires: now.Add(time.Hour)},
 		fleet.SetSecretFile{File: fleet.SecretFile{Path: "/etc/x", Sealed: fleet.Secret("x"), Size: 1}},
 		fleet.DeleteSecretFile{Path: "/etc/x", KeepPrevious: true},
+		fleet.SetNodeSecrets{Secrets: []fleet.NewNodeSecret{
+			{Node: "n1", Path: "/etc/own", Content: fleet.SealedContent{Sealed: fleet.Secret("x"), Size: 1}},
+		}},
 		fleet.SetSSO{Provider: fleet.SSOProvider{
 			Issuer: "https://id.example.org", ClientID: "samara", NameClaim: "email", GroupsClaim: "groups", Life: time.Hour,
 		}},

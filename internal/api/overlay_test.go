@@ -101,6 +101,9 @@ func overlayRoutes() RouteList {
 		SetSecret.Bind(func(context.Context, *Request, SecretContent) (Change, error) {
 			return Change{Changed: []Difference{}}, nil
 		}),
+		SetNodeSecrets.Bind(func(context.Context, *Request, NodeSecretContents) (Change, error) {
+			return Change{Changed: []Difference{}}, nil
+		}),
 		DeleteSecret.Bind(func(context.Context, *Request, None) (Change, error) {
 			return Change{Changed: []Difference{}}, nil
 		}),

@@ -215,7 +215,7 @@ func rights(t *testing.T) map[string]right {
 		{route: "POST /v1/secrets/nodes", who: "operators", locked: true, path: "/v1/secrets/nodes?dry_run=1",
 			body: `{"path": "/etc/x", "contents": {"n1": "eA=="}}`},
 		{route: "POST /v1/secrets/nodes/change", who: "operators", locked: true,
-			path: "/v1/secrets/nodes/change?dry_run=1", body: `{"action": "delete", "path": "/etc/x", "nodes": "n1"}`},
+			path: "/v1/secrets/nodes/change?dry_run=1", body: `{"action": "delete", "path": "/etc/own", "nodes": "n1"}`},
 		{route: "POST /v1/secrets", who: "operators", locked: true, path: "/v1/secrets?dry_run=1",
 			body: `{"path":"/etc/x","content":"eA=="}`},
 		{route: "DELETE /v1/secrets/previous", who: "operators", locked: true,

@@ -143,8 +143,9 @@ func (ch *Changer) SetSecretFile(
 // DeleteSecretFile deletes a secret file.
 func (ch *Changer) DeleteSecretFile(ctx context.Context, r *Request, path string) (Change, error) {
 	r.readNewest(ctx)
-	if _, shared := r.State.SecretFile(path); !shared && nodesecrets.Exists(r.State, path) {
-		return ch.changeNodeSecret(ctx, r, fleet.SecretDelete, path, nil)
+	_, shared := r.State.SecretFile(path)
+	if own, found := nodesecrets.Find(r.State, path); found && !shared {
+		return ch.changeNodeSecret(ctx, r, fleet.SecretDelete, own)
 	}
 	return ch.replaceSecret(ctx, r, path, func(keep bool) fleet.Command {
 		return fleet.DeleteSecretFile{Path: path, KeepPrevious: keep}
@@ -186,8 +187,9 @@ func previousSecret(state fleet.State, path string) (fleet.PreviousSecret, error
 }
 
 func (h SecretHandler) restoreSecret(ctx context.Context, r *Request, _ None) (Change, error) {
-	if r.readNewest(ctx); keepsOnlyNodeSecrets(r.State, r.PathParam()) {
-		return h.Changer.changeNodeSecret(ctx, r, fleet.SecretRestore, r.PathParam(), nil)
+	r.readNewest(ctx)
+	if own, found := onlyOfNodes(r.State, r.PathParam()); found {
+		return h.Changer.changeNodeSecret(ctx, r, fleet.SecretRestore, own)
 	}
 	return h.Changer.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		p, err := previousSecret(state, r.PathParam())
@@ -196,8 +198,9 @@ func (h SecretHandler) restoreSecret(ctx context.Context, r *Request, _ None) (C
 }
 
 func (h SecretHandler) forgetSecret(ctx context.Context, r *Request, _ None) (Change, error) {
-	if r.readNewest(ctx); keepsOnlyNodeSecrets(r.State, r.PathParam()) {
-		return h.Changer.changeNodeSecret(ctx, r, fleet.SecretForget, r.PathParam(), nil)
+	r.readNewest(ctx)
+	if own, found := onlyOfNodes(r.State, r.PathParam()); found {
+		return h.Changer.changeNodeSecret(ctx, r, fleet.SecretForget, own)
 	}
 	if _, repeated := r.State.Outcome(r.ID); !repeated {
 		if _, err := previousSecret(r.State, r.PathParam()); err != nil {
@@ -213,10 +216,12 @@ func (h SecretHandler) forgetSecret(ctx context.Context, r *Request, _ None) (Ch
 	return done, err
 }
 
-// keepsOnlyNodeSecrets reports whether nodes have secrets with a path, and no shared one has a previous content.
-func keepsOnlyNodeSecrets(state fleet.State, path string) bool {
-	_, shared := state.PreviousSecret(path)
-	return !shared && nodesecrets.Exists(state, path)
+// onlyOfNodes is nodesecrets.Find, unless a shared secret with that path has a previous content.
+func onlyOfNodes(state fleet.State, path string) (_ nodesecrets.Target, found bool) {
+	if _, shared := state.PreviousSecret(path); shared {
+		return nodesecrets.Target{}, false
+	}
+	return nodesecrets.Find(state, path)
 }
 
 // keptSecrets returns the secret files among the differences whose previous content the last change of a state kept.

@@ -135,14 +135,27 @@ func LeftoverWarnings(s fleet.State, c fleet.ChangeNodeSecret) []string {
 		"to keep it, name other nodes with --nodes", c.Path, fleet.NodeRange(deleted))}
 }
 
-// Exists reports whether the state has any content of a path, be it a previous one or that of a deleted node.
-func Exists(s fleet.State, path string) bool {
+// A Target is a secret of some nodes.
+type Target struct {
+	Path  string   // as it is stored
+	Nodes []string // nil stands for all, as for Plan
+}
+
+// Find returns what a path without nodes names among the secrets of nodes, of which previous contents and those of
+// deleted nodes count too. A stored path names the secrets of all nodes. The path by which the templates of one node
+// name its own, such as /etc/keytabs/n1, names only that.
+func Find(s fleet.State, path string) (_ Target, found bool) {
 	for n := range s.AllNodeSecrets() {
-		if _, has := n.File(path); has {
-			return true
+		for _, f := range n.Files {
+			if f.Path == path {
+				return Target{Path: path}, true
+			}
+			if n.Deleted == 0 && overlay.SecretPathOn(n.Node, f.Path) == path {
+				return Target{f.Path, []string{n.Node}}, true
+			}
 		}
 	}
-	return false
+	return Target{}, false
 }
 
 // LackingWarnings names the nodes that lack a secret with a path, if those in given get one.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/nodesecrets"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -237,6 +238,11 @@ func (o editor) setSecret(ctx context.Context, r *api.Request, c api.SecretConte
 	key, err := o.SealKey()
 	if err != nil {
 		return api.Change{}, err
+	}
+	_, shared := r.State.SecretFile(c.Path)
+	if own, _ := nodesecrets.Find(r.State, c.Path); len(own.Nodes) == 1 && !shared {
+		one := api.NodeSecretContents{Path: own.Path, Contents: map[string][]byte{own.Nodes[0]: c.Content}}
+		return o.changer.SetNodeSecrets(ctx, r, one, nodefiles.SealKey(key))
 	}
 	sealed, err := sealing.Seal(key, c.Content, sealing.AboutSecretFile+c.Path)
 	if err != nil {

@@ -163,6 +163,12 @@ func TestTheImportStoresASecretForEachNode(t *testing.T) {
 	}
 	h.prints(t, "nothing to change", "import", "warewulf", "--yes", disk)
 	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n7\n", "import", "warewulf", "--yes", "--overwrite", disk)
+	const own = "/srv/n8/host-n8.keytab" // as the template of n8 names it
+	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n8\n",
+		"secret", "set", own, filepath.Join(disk, "srv/n7/host-n7.keytab"))
+	h.prints(t, "of n8\n", "secret", "restore", own)
+	h.wantKeytabs(t, "n8=key of n8")
+	h.prints(t, "deleted secret /srv/{node}/host-{node}.keytab of n8\n", "secret", "delete", own, "--yes")
 	h.samara(t, "node", "rename", "n7", "login")
 	h.wantKeytabs(t, "login=newer")
 }
