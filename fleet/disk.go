@@ -106,7 +106,8 @@ func (s Settings) DiskLayout() DiskLayout {
 		size, _ := ParseSize(s.CacheSize) // 0 if it is not set
 		l.Cache = DiskShare{cmp.Or(cache, scratch), size}
 	}
-	if l.Encrypt = isOn(s.EncryptDisks) && l.UsesDisks(); l.Encrypt {
+	l.Encrypt = isOn(s.EncryptDisks) && l.UsesDisks()
+	if l.Encrypt {
 		l.Filesystems = slices.Clone(l.Filesystems) // they may be those of s
 		for at, f := range l.Filesystems {
 			if f.Device == (RAID{Name: ScratchRAID}).Device() && f.Format != "none" { // no later boot can read it

@@ -115,7 +115,8 @@ func (t secretStore) put(n NodeSecrets) secretStore {
 	if old, ok := all.get(n.key()); ok {
 		t.count(*old, -1)
 	}
-	if t.count(n, 1); len(n.Files) == 0 {
+	t.count(n, 1)
+	if len(n.Files) == 0 {
 		*all = all.drop(n.key())
 	} else {
 		*all = all.put(n.key(), &n)
@@ -131,7 +132,8 @@ func (t secretStore) drop(n NodeSecrets) secretStore {
 // count adds the secrets of a node to the totals, or subtracts them if sign is -1.
 func (t *secretStore) count(n NodeSecrets, sign int) {
 	for _, f := range n.Files {
-		if t.bytes += sign * max(f.Present.Size, f.Previous.Size); n.Deleted != 0 {
+		t.bytes += sign * max(f.Present.Size, f.Previous.Size)
+		if n.Deleted != 0 {
 			continue
 		}
 		if use, _ := t.paths.get([]byte(f.Path)); use.nodes+sign == 0 {

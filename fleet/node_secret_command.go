@@ -130,8 +130,9 @@ func (c SetNodeSecrets) apply(s State, a entryContext) (State, error) {
 
 // nodeSecretOperation returns the record of an action. Its Secrets are the paths at which nodes get other contents.
 func nodeSecretOperation(action SecretAction, nodes []string, paths ...string) *Operation {
-	o := &Operation{Kind: ObjectNode, Name: FoldNames(nodes)}
-	if o.Action = fmt.Sprintf("%s secret %s of", action, strings.Join(paths, ",")); action == SecretForget {
+	what := fmt.Sprintf("%s secret %s of", action, strings.Join(paths, ","))
+	o := &Operation{Kind: ObjectNode, Name: FoldNames(nodes), Action: what}
+	if action == SecretForget {
 		return o
 	}
 	for _, path := range paths {

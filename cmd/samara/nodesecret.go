@@ -51,7 +51,8 @@ func readSecretDirectory(dir, path string) (api.NodeSecretContents, error) {
 		if c.Contents[node], err = readSecret(file, nil); err != nil {
 			return c, err
 		}
-		if files[node], total = file, total+len(c.Contents[node]); total > fleet.MaxNodeSecretBytes {
+		files[node], total = file, total+len(c.Contents[node])
+		if total > fleet.MaxNodeSecretBytes {
 			return c, fmt.Errorf("%s has more than the %d MiB that the secrets of all nodes may have; store what "+
 				"nodes share only once", dir, fleet.MaxNodeSecretBytes>>20)
 		}
@@ -79,13 +80,13 @@ func setNodeSecrets(secret api.NodeSecretContents) changeFunc {
 // setSecretOf gives each of the selected nodes the same content as its own.
 func (a *app) setSecretOf(cmd *cobra.Command, selection, path string, content []byte, o api.ChangeOptions) error {
 	secret := api.NodeSecretContents{Path: path, Contents: map[string][]byte{}}
-	err := a.onNodes(cmd, []string{selection}, func(_ context.Context, _ *api.Client, nodes []string, _ *progressBar) error {
+	addNodes := func(_ context.Context, _ *api.Client, nodes []string, _ *progressBar) error {
 		for _, node := range nodes {
 			secret.Contents[node] = content
 		}
 		return nil
-	})
-	if err != nil {
+	}
+	if err := a.onNodes(cmd, []string{selection}, addNodes); err != nil {
 		return err
 	}
 	return a.change(cmd, o, setNodeSecrets(secret))

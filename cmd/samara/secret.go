@@ -137,12 +137,13 @@ func addSecretTables(ctx context.Context, c *api.Client, secrets []api.SecretFil
 	}
 	rows := slices.Concat(secrets, slices.DeleteFunc(previous, func(f api.SecretFile) bool { return f.Revision != 0 }))
 	slices.SortFunc(rows, func(a, b api.SecretFile) int { return strings.Compare(a.Path, b.Path) })
-	switch r.table = secretTable(rows); {
+	switch {
 	case len(own) == 0:
+		r.table = secretTable(rows)
 	case len(rows) == 0:
 		r.table = nodeSecretTable(own, false)
 	default:
-		r.text, r.table = r.table.String()+"\n"+nodeSecretTable(own, false).String(), table{}
+		r.text = secretTable(rows).String() + "\n" + nodeSecretTable(own, false).String()
 	}
 	return nil
 }

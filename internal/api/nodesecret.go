@@ -118,7 +118,9 @@ type Sealer interface {
 
 // SealNodeSecrets returns the command that sets those contents which nodes do not have yet, or nil. It does not
 // compare them for a viewer, who would learn about the stored ones, nor with a state that may be out of date.
-func (r *Request) SealNodeSecrets(ctx context.Context, s Sealer, all ...NodeSecretContents) (*fleet.SetNodeSecrets, error) {
+func (r *Request) SealNodeSecrets(
+	ctx context.Context, s Sealer, all ...NodeSecretContents,
+) (*fleet.SetNodeSecrets, error) {
 	if len(all) == 0 {
 		return nil, nil
 	}

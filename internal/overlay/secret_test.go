@@ -31,7 +31,7 @@ func TestANodeGetsOnlyItsOwnSecret(t *testing.T) {
 		"a path by the name":  {"/keys/{node}", `{{ Include (print "/keys/" .Id) }}`, "n1 n2 -"},
 		"the name twice":      {"/{node}/{node}.key", `{{ Include (print "/" .Id "/" .Id ".key") }}`, "n1 n2 -"},
 		"another node's name": {"/keys/{node}", `{{ Include "/keys/n1" }}`, "n1 - -"},
-		"all nodes' names":    {"/keys/{node}", `{{ range .AllNodes }}{{ Include (print "/keys/" .Id) }}{{ end }}`, "n1 n2 -"},
+		"all names":           {"/keys/{node}", `{{ range .AllNodes }}{{ print "/keys/" .Id | Include }}{{end}}`, "n1 n2 -"},
 		"before a shared one": {"/etc/warewulf/banner", `{{ Secret "/etc/warewulf/banner" }}`, "n1 n2 shared"},
 		"merged accounts":     {"/etc/passwd", `{{ .Passwd }}`, "n1 n2 -"},
 	} {

@@ -83,7 +83,7 @@ const MaxTokenLife = 7 * 24 * time.Hour
 
 // recordedLeftovers returns what only the history attributes to somebody: the names of webhooks, and the times of the
 // join tokens that may not have expired.
-func recordedLeftovers(state fleet.State, isTheirs func(author string) bool, now time.Time) (webhooks, tokens []string) {
+func recordedLeftovers(state fleet.State, isTheirs func(string) bool, now time.Time) (webhooks, tokens []string) {
 	for r := range state.Records() {
 		if !isTheirs(r.Author) {
 			continue

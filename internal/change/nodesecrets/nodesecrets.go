@@ -86,14 +86,14 @@ func Plan(s fleet.State, action fleet.SecretAction, path string, nodes []string)
 	var last fleet.Revision
 	revisions := map[string]fleet.Revision{}
 	consider := func(n fleet.NodeSecrets) {
-		switch f, has := n.File(path); {
-		case n.Deleted != 0:
+		f, has := n.File(path)
+		if n.Deleted != 0 {
 			c.Leftovers = c.Leftovers || has && action == fleet.SecretForget
-		case action.AppliesTo(f):
+			return
+		}
+		last = max(last, f.Revision)
+		if action.AppliesTo(f) {
 			revisions[n.Node] = f.Revision
-			fallthrough
-		default:
-			last = max(last, f.Revision)
 		}
 	}
 	for _, name := range nodes {
@@ -109,7 +109,8 @@ func Plan(s fleet.State, action fleet.SecretAction, path string, nodes []string)
 			maps.DeleteFunc(revisions, func(_ string, rev fleet.Revision) bool { return rev != last })
 		}
 	}
-	if c.Nodes = slices.Sorted(maps.Keys(revisions)); len(c.Nodes) == 0 && !c.Leftovers {
+	c.Nodes = slices.Sorted(maps.Keys(revisions))
+	if len(c.Nodes) == 0 && !c.Leftovers {
 		return c, fmt.Errorf("secret %.100q of %s: content to %s: %w; samara secret list --nodes NODES shows what "+
 			"nodes have", path, of, action, fleet.ErrNotFound)
 	}

@@ -131,7 +131,8 @@ func FilesystemsOf(s fleet.State, n fleet.Node) []fleet.Filesystem {
 	var all []fleet.Filesystem
 	for _, f := range l.Filesystems {
 		encrypted := encryption.Device(l, f)
-		if f.Device = cmp.Or(encrypted, f.Device); encrypted != "" || f.Format != "swap" {
+		f.Device = cmp.Or(encrypted, f.Device)
+		if encrypted != "" || f.Format != "swap" {
 			all = append(all, f)
 		}
 	}

@@ -197,7 +197,8 @@ func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.S
 		case edited[fleet.Ref{Kind: fleet.ObjectSecret, Name: f.Path}][""]:
 			p.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" was deleted")
 		case err == nil:
-			if p.Secrets = append(p.Secrets, Secret{f.Path, from}); !exists {
+			p.Secrets = append(p.Secrets, Secret{f.Path, from})
+			if !exists {
 				total++
 			}
 			if total > fleet.MaxSecretFiles {

@@ -77,7 +77,7 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 	h.samara(t, "secret", "set", keytab, third, "--nodes", "n1")
 	h.prints(t, "set secret /etc/krb5.keytab of n1", "secret", "restore", keytab)
 	h.wantKeytabs(t, "n1=Zq1first")
-	for _, undo := range []string{"revert", "rollback"} { // neither is for secrets, and both say what is
+	for _, undo := range []string{"revert", "rollback"} { // both point to secret restore
 		last := h.lastRevision(t)
 		h.samara(t, "secret", "set", keytab, third, "--nodes", "n2")
 		if undo == "revert" {
