@@ -20,8 +20,8 @@ import (
 type OwnSecrets map[string][]byte
 
 // checkedFrom is the size from which on a check reads every secret of a node. A smaller one has no part in the limit on
-// a node's files, so its content matters only to a template that does more than copy it. To decrypt, send and hash the
-// keytabs of all nodes would take half as long as all other checks of a change.
+// a node's files, so its content matters only to a template that does more than copy it. A change of all nodes then
+// need not decrypt, send and hash all their keytabs.
 const checkedFrom = 64 << 10
 
 // missingSecrets is what a check lacks if it needs the contents that were left out.
