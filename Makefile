@@ -152,11 +152,14 @@ lint-js: node-modules ## run ESLint on the dashboard and the scripts that test i
 	test/node_modules/.bin/tsc --project test
 
 # Only tests, benchmarks and lint need the npm packages. npm writes this file when it has installed them all.
+# Without --offline, npm asks the registry about each package even if its cache has them all, and with its default
+# timeout it waits for more than two hours, without a word, for a registry that does not answer.
+NPM_CI := npm ci --ignore-scripts --no-audit --no-fund --prefix test
 .PHONY: node-modules
 node-modules: test/node_modules/.package-lock.json
 test/node_modules/.package-lock.json: test/package.json test/package-lock.json
 	@hash npm 2>/dev/null || ./test/prepare npm
-	cd test && npm ci --ignore-scripts --no-audit --no-fund
+	$(NPM_CI) --offline 2>/dev/null || { echo "Downloading the packages of npm"; $(NPM_CI) --fetch-timeout=30000; }
 
 .PHONY: bench
 bench: ## time the hot paths, into out/bench.json too
