@@ -62,14 +62,12 @@ func Objects(state fleet.State) []any {
 func Files(ctx context.Context, files []File, stored [][]byte, objects ...any) ([]File, error) {
 	found := finder{
 		secrets: map[string]bool{}, commands: map[string]int{}, words: map[string]bool{}, names: map[string]bool{},
-	}
-	found.addMarked(reflect.ValueOf(objects), false)
-	for _, secret := range stored {
-		found.addStored(secret)
+		inFiles: newPieceSet(files),
 	}
 	values := make([]any, len(files))
 	for i, f := range files {
 		if path.Ext(f.Name) != ".json" {
+			found.inFiles.add(f.Content)
 			continue
 		}
 		decoder := json.NewDecoder(strings.NewReader(f.Content))
@@ -77,6 +75,19 @@ func Files(ctx context.Context, files []File, stored [][]byte, objects ...any) (
 		if err := decoder.Decode(&values[i]); err != nil {
 			return nil, fmt.Errorf("file %.80q is not JSON: %w", f.Name, err)
 		}
+		rewrite(values[i], nil, func(_ []string, text string) string {
+			found.inFiles.add(text)
+			return text
+		})
+	}
+	found.addMarked(reflect.ValueOf(objects), false)
+	for _, secret := range stored {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		found.addStored(secret)
+	}
+	for i := range values {
 		values[i] = rewrite(values[i], nil, found.removeByKey)
 	}
 
@@ -132,6 +143,14 @@ type finder struct {
 	commands map[string]int  // where the arguments of each begin
 	words    map[string]bool // may be secrets, unless they are also in names
 	names    map[string]bool // the names of nodes, images and other objects
+	inFiles  pieceSet
+}
+
+// keep adds a text to the secrets or the words, if it is long enough to be searched for and may be in the files.
+func (f *finder) keep(in map[string]bool, text string) {
+	if len(text) >= minSecret && f.inFiles.mayHave(text) {
+		in[text] = true
+	}
 }
 
 // addMarked adds the secrets and the commands in a value. isCommand is whether its field is tagged as one.
@@ -176,13 +195,13 @@ func (f *finder) addStored(secret []byte) {
 		url.QueryEscape(text), url.PathEscape(text), strings.ReplaceAll(url.QueryEscape(text), "+", "%20"),
 		base64.StdEncoding.EncodeToString(secret), base64.StdEncoding.EncodeToString([]byte(text)),
 	) {
-		f.secrets[form] = true
+		f.keep(f.secrets, form)
 	}
 	for line := range strings.Lines(text) {
 		if words := splitWords(line); len(words) > 0 {
-			f.secrets[strings.TrimSpace(line)] = true
+			f.keep(f.secrets, strings.TrimSpace(line))
 			if !isURL(line) { // which may end with an ordinary word
-				f.words[words[len(words)-1]] = true
+				f.keep(f.words, words[len(words)-1])
 			}
 		}
 	}
@@ -205,7 +224,7 @@ func (f *finder) addIfRandom(word string) {
 		return unicode.IsDigit(r) || unicode.IsUpper(r) || strings.ContainsRune("!@#$%^&*+~;?", r)
 	}
 	if word != "" && !strings.ContainsAny(word[:1], "/-") && strings.ContainsFunc(word[1:], isUnusual) {
-		f.words[word] = true
+		f.keep(f.words, word)
 	}
 }
 
@@ -240,7 +259,7 @@ func (f *finder) removeByKey(keys []string, text string) string {
 	shown, isCommand := f.commands[text]
 	switch {
 	case secretKey.MatchString(key) && key != "pkey":
-		f.words[text] = true
+		f.keep(f.words, text)
 		return Mark
 	case free >= 0 && !ownSetting.MatchString(keys[free+1]) && !isAddressOrCount(text):
 		f.addRandomWords(text)
@@ -277,7 +296,7 @@ func (f *finder) known() knownSecrets {
 	}
 	known := knownSecrets{}
 	for text := range all {
-		if len(text) >= minSecret && !slices.Contains(ordinaryWords, strings.ToLower(text)) {
+		if !slices.Contains(ordinaryWords, strings.ToLower(text)) {
 			known[text[:minSecret]] = append(known[text[:minSecret]], knownSecret{text, 0, len(text)})
 		}
 	}

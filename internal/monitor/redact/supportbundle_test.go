@@ -3,6 +3,7 @@ package redact
 import (
 	"encoding/base64"
 	"encoding/hex"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -211,6 +212,45 @@ func TestAPasswordIsRemovedAsTheShellPassesItOn(t *testing.T) {
 		files, err := Files(t.Context(), []File{{"a.log", password + rest}}, nil, settings)
 		if err != nil || files[0].Content != Mark+rest {
 			t.Errorf("%s: got %v, %v; want %s", written, files, err, Mark+rest)
+		}
+	}
+}
+
+// keytabs returns secrets of 4 KiB, as nodes have them.
+func keytabs(count int) (all [][]byte) {
+	random := rand.NewChaCha8([32]byte{})
+	for range count {
+		one := make([]byte, 4096)
+		_, _ = random.Read(one) // never fails
+		all = append(all, one)
+	}
+	return all
+}
+
+func TestOnlySecretsThatAreInTheFilesAreKept(t *testing.T) {
+	all := keytabs(20)
+	log := File{"log", "the key is " + hex.EncodeToString(all[7])}
+	found := finder{secrets: map[string]bool{}, words: map[string]bool{}, inFiles: newPieceSet([]File{log})}
+	found.inFiles.add(log.Content)
+	for _, secret := range all {
+		found.addStored(secret)
+	}
+	var long []string
+	for text := range found.secrets {
+		if len(text) > 100 {
+			long = append(long, text)
+		}
+	}
+	if len(long) != 1 || !strings.HasSuffix(log.Content, long[0]) {
+		t.Errorf("got the %d texts %.20q, want only the one in the log", len(long), long)
+	}
+}
+
+func BenchmarkTheSecretsOfTenThousandNodes(b *testing.B) {
+	all, files := keytabs(10_000), []File{{"log", strings.Repeat("node n1 has booted\n", 1000)}}
+	for b.Loop() {
+		if _, err := Files(b.Context(), files, all); err != nil {
+			b.Fatal(err)
 		}
 	}
 }
