@@ -430,7 +430,12 @@ func (p *RestorePlan) addOrders(state fleet.State) {
 		step("keep jobs from all nodes, since %s had stopped the cluster; to end that: samara cluster start --no-power",
 			stop.Name)
 	}
-	if cluster, _ := state.Cluster(); cluster.HostKeyRotation.Step != "" {
+	cluster, _ := state.Cluster()
+	if cluster.Rotating() {
+		step("accept the cluster's old keys beside the new ones, since their rotation was unfinished; " +
+			"to reject them: samara cluster rotate-keys --finish")
+	}
+	if cluster.HostKeyRotation.Step != "" {
 		step("accept the old SSH host keys of nodes beside the new ones, since their rotation was unfinished; " +
 			"to go on: samara cluster rotate-host-keys")
 	}

@@ -116,6 +116,8 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 	}
 	wipe := fleet.NodeWipe{Node: "n1", Disks: []fleet.WipeDisk{{Serial: "s1"}}}
 	provider := fleet.SSOProvider{Issuer: "a", ClientID: "x", NameClaim: "n", GroupsClaim: "g", Life: time.Hour}
+	keys, _ := state.Cluster()
+	rotation := fleet.RotateKeys{CA: keys.CA, CAKey: keys.CAKey, OldCA: keys.CA, MeshKey: newSecret()}
 	for want, c := range map[string]struct {
 		state  fleet.State
 		paused []string
@@ -129,6 +131,7 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 		"to go on: samara cluster rotate-host-keys": {
 			statetest.Apply(t, state, fleet.RotateHostKeys{Step: fleet.HostKeysStart, Seed: fleet.Secret("new")}), nil,
 		},
+		"to reject them: samara cluster rotate-keys --finish": {statetest.Apply(t, state, rotation), nil},
 		"pending wipe of node n1": {
 			statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{wipe}}), nil,
 		},
