@@ -230,3 +230,18 @@ func listOf(n fleet.Node, runtime bool) []string {
 func (s *Site) reach(c fleet.Controller, on fleet.Network) (fleet.Controller, bool) {
 	return s.Addresses[c.ID].Reach(c, on)
 }
+
+// A Hold is the same for all nodes for which fleet.State.For returns the same state.
+type Hold struct {
+	Revision fleet.Revision // 0 if they are not held
+	renamed  string         // a node that was renamed since has a state of its own
+}
+
+// HoldOf returns the Hold of a node.
+func HoldOf(state fleet.State, node string) Hold {
+	h := Hold{Revision: state.HeldAt(node)}
+	if h.Revision != 0 && state.HeldAs(node) != node {
+		h.renamed = node
+	}
+	return h
+}

@@ -76,32 +76,27 @@ func (c Checker) proveFiles(ctx context.Context, change rules.Change) (warnings 
 // proveHeldFiles is proveFiles for a change of secrets, and for the held nodes among its nodes. They get the present
 // secrets with the templates of an earlier revision.
 func (c Checker) proveHeldFiles(ctx context.Context, change rules.Change) (warnings []string, _ error) {
-	if !c.ReadsSecrets {
+	if !c.ReadsSecrets || !change.Secrets {
 		return nil, nil
 	}
-	type site struct {
-		revision fleet.Revision
-		renamed  string // such a node has a state of its own
-	}
-	nodes, lastEdit := map[site][]string{}, change.After.LastEdit()
+	nodes, lastEdit := map[overlay.Hold][]string{}, change.After.LastEdit()
 	for _, name := range change.Nodes {
-		at := site{revision: change.After.HeldAt(name)}
-		if change.After.HeldAs(name) != name {
-			at.renamed = name
-		}
-		if at.revision != 0 && at.revision < lastEdit {
+		if at := overlay.HoldOf(change.After, name); at.Revision != 0 && at.Revision < lastEdit {
 			nodes[at] = append(nodes[at], name)
 		}
 	}
 	for _, held := range slices.SortedFunc(maps.Values(nodes), slices.Compare) {
 		then := rules.Change{Before: change.Before.For(held[0]), After: change.After.For(held[0]), Nodes: held}
+		then.Edit.Import = change.Edit.Import
 		more, err := c.proveFiles(ctx, then)
 		if err != nil {
 			return nil, fmt.Errorf("as held at revision %d: %w", change.After.HeldAt(held[0]), err)
 		}
-		warnings = append(warnings, more...)
+		for _, text := range more {
+			warnings = append(warnings, fmt.Sprintf("as held at revision %d: %s", change.After.HeldAt(held[0]), text))
+		}
 	}
-	return warnings, nil
+	return limitFileWarnings(warnings), nil
 }
 
 // warnOfFiles returns what is newly wrong with the files of the nodes whose image has another current version after a

@@ -83,13 +83,12 @@ func (c Checker) checks(e fleet.Entry) []check {
 		ifNodesChange(c.warnOfRevoked),
 		ifNodesChange(c.checkMoves),
 		ifNodesChange(c.warnOfModules),
+		c.proveHeldFiles,
 		c.proveFiles,
 	}
 	switch command := e.Command.(type) {
-	case fleet.Edit, fleet.SetOverlayVersion:
+	case fleet.Edit, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
 		return configuration
-	case fleet.DeleteSecretFile:
-		return append([]check{c.proveHeldFiles}, configuration...)
 	case fleet.SetSecretFile:
 		return append([]check{func(_ context.Context, change rules.Change) ([]string, error) {
 			return nodesecrets.CheckShared(change.Before, command.File.Path)

@@ -15,6 +15,7 @@ type Change struct {
 	Before, After fleet.State
 	Edit          fleet.Edit // empty for other commands
 	Nodes         []string   // of After, whose settings, overlays, secrets or network it changes; sorted
+	Secrets       bool       // whether it changes a shared secret or one of a node
 }
 
 // NewChange applies an entry to a copy of a state, without its ID and conditions. The error is the reason why the log
@@ -27,7 +28,8 @@ func NewChange(s fleet.State, e fleet.Entry) (Change, error) {
 	}
 	c := Change{Before: s, After: after}
 	c.Edit, _ = e.Command.(fleet.Edit)
-	c.Nodes = c.touched(nodesecrets.Owners(e.Command, s, after))
+	shared, owners := !maps.Equal(secretRevisions(s), secretRevisions(after)), nodesecrets.Owners(e.Command, s, after)
+	c.Nodes, c.Secrets = c.touched(shared, owners), shared || len(owners) > 0
 	return c, nil
 }
 
@@ -58,10 +60,9 @@ func (c Change) changes(ref fleet.Ref) bool {
 	return true // it is deleted
 }
 
-func (c Change) touched(ownersOfSecrets map[string][]string) []string {
-	every := c.Before.OverlayVersion() != c.After.OverlayVersion() ||
-		c.Before.DisksEnabled() != c.After.DisksEnabled() ||
-		!maps.Equal(secretRevisions(c.Before), secretRevisions(c.After))
+func (c Change) touched(sharedSecrets bool, ownersOfSecrets map[string][]string) []string {
+	every := sharedSecrets || c.Before.OverlayVersion() != c.After.OverlayVersion() ||
+		c.Before.DisksEnabled() != c.After.DisksEnabled()
 	changed := map[string][]string{} // names by kind
 	for _, ref := range c.Edit.Refs() {
 		if c.changes(ref) {

@@ -43,9 +43,9 @@ type Cache struct {
 	mu    sync.Mutex
 	site  *overlay.Site // of the newest state that was rendered
 	since fleet.Revision
-	held  map[heldSite]*overlay.Site // site, with the configurations at which nodes are held
-	gzip  *gzipCache                 // starts empty with each site
-	nodes map[string]Wanted          // of the nodes that report to this controller
+	held  map[overlay.Hold]*overlay.Site // site, with the configurations at which nodes are held
+	gzip  *gzipCache                     // starts empty with each site
+	nodes map[string]Wanted              // of the nodes that report to this controller
 	idle  idlePeriod
 }
 
@@ -128,7 +128,7 @@ func (o *Cache) Current() (*overlay.Site, error) {
 	}
 	s, err := o.siteOf(state, func(node string) fleet.NodeSecrets { return o.State().NodeSecrets(node) })
 	if err == nil {
-		o.site, o.since, o.held = s, state.LastChange(), map[heldSite]*overlay.Site{}
+		o.site, o.since, o.held = s, state.LastChange(), map[overlay.Hold]*overlay.Site{}
 		o.gzip = &gzipCache{}
 	}
 	return s, err
@@ -136,13 +136,9 @@ func (o *Cache) Current() (*overlay.Site, error) {
 
 // siteFor returns the site that a node's files are rendered from. The caller has called Current, and holds o.mu.
 func (o *Cache) siteFor(state fleet.State, node string) *overlay.Site {
-	rev := state.HeldAt(node)
-	if rev == 0 {
+	key := overlay.HoldOf(state, node)
+	if key.Revision == 0 {
 		return o.site
-	}
-	key := heldSite{revision: rev}
-	if state.HeldAs(node) != node {
-		key.renamed = node
 	}
 	if o.held[key] == nil {
 		s := *o.site
@@ -150,12 +146,6 @@ func (o *Cache) siteFor(state fleet.State, node string) *overlay.Site {
 		o.held[key] = &s
 	}
 	return o.held[key]
-}
-
-// A heldSite identifies the site of the nodes that are held at a revision. A node that was renamed since has its own.
-type heldSite struct {
-	revision fleet.Revision
-	renamed  string
 }
 
 // sameAddresses reports whether controllers have the addresses that o.site has.

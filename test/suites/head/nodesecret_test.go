@@ -103,10 +103,7 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 	h.wantKeytabs(t, "n1=Zq1first", "n2=Zq2second")
 	h.prints(t, "set secret /etc/other of x", "diff", before)
 
-	// A held node still has the template that the others have lost.
-	h.samara(t, "node", "hold", "n3")
-	h.samara(t, "node", "unset", "n3", "--system-overlays")
-	h.refused(t, 2, "as held at revision", "secret", "delete", keytab, "--nodes", "n3", "--yes")
+	h.checksHeldNodes(t)
 
 	viewer := filepath.Join(t.TempDir(), "eva")
 	h.samara(t, "user", "add", "eva", "--role", "viewer", "--dir", viewer)
@@ -127,6 +124,28 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 			t.Errorf("samara %v has sealed contents: %t", args, sealed)
 		}
 	}
+}
+
+// checksHeldNodes changes secrets that only the earlier templates of the held node n3 read.
+func (h *head) checksHeldNodes(t *testing.T) {
+	t.Helper()
+	const held, license = "as held at revision", "/etc/license"
+	files := directory(t, "good=good", "old=expired")
+	good, old := filepath.Join(files, "good"), filepath.Join(files, "old")
+	h.samara(t, "secret", "set", license, old)
+	expired := h.lastRevision(t)
+	h.samara(t, "secret", "set", license, good)
+	template := `{{ if eq (Include "` + license + `") "expired" }}{{ fail "too old" }}{{ end }}`
+	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/checked.ww", template), "license")
+	h.samara(t, "node", "set", "n3", "--system-overlays", "kerberos,license")
+	h.samara(t, "node", "hold", "n3")
+	h.samara(t, "node", "unset", "n3", "--system-overlays")
+
+	h.refused(t, 2, held, "secret", "delete", keytab, "--nodes", "n3", "--yes")
+	h.refused(t, 2, held, "secret", "set", license, old)
+	h.refused(t, 2, held, "secret", "restore", license)
+	h.refused(t, 2, held, "rollback", expired, "--secrets", "--yes")
+	h.prints(t, held, "secret", "delete", license, "--dry-run")
 }
 
 // serverWithKeytabs returns the disk of a Warewulf server whose nodes include a file each. name is its path as a
