@@ -41,6 +41,16 @@ func SecretPathOn(node, stored string) string {
 	return strings.ReplaceAll(stored, fleet.NodePlaceholder, node)
 }
 
+// NodeInSecretPath returns the name for which SecretPathOn makes a path of a stored one with fleet.NodePlaceholder.
+func NodeInSecretPath(stored, path string) (node string, ok bool) {
+	names, inNames := strings.Count(stored, fleet.NodePlaceholder), len(path)-len(SecretPathOn("", stored))
+	if names == 0 || inNames <= 0 {
+		return "", false
+	}
+	node = path[strings.Index(stored, fleet.NodePlaceholder):][:inNames/names]
+	return node, SecretPathOn(node, stored) == path
+}
+
 // StoredSecretPath is the reverse of SecretPathOn. It replaces the name only where it is not a part of a longer word.
 func StoredSecretPath(node, path string) string {
 	inWord := func(at int) bool {

@@ -90,6 +90,23 @@ func TestAStoredPathHasTheNameOnlyAsAWholeWord(t *testing.T) {
 	}
 }
 
+func TestAPathNamesTheNodeOfItsSecret(t *testing.T) {
+	for _, c := range []struct{ stored, path, want string }{
+		{"/keys/{node}", "/keys/n10", "n10"},
+		{"/{node}/host-{node}.key", "/n1/host-n1.key", "n1"},
+		{"/{node}/host-{node}.key", "/n1/host-n2.key", ""},
+		{"/{node}/host-{node}.key", "/n1/host-n10.key", ""},
+		{"/keys/{node}", "/keys/", ""},
+		{"/keys/{node}", "/k", ""},
+		{"/keys/{node}", "/other/n1", ""},
+		{"/keys/n1", "/keys/n1", ""},
+	} {
+		if got, ok := NodeInSecretPath(c.stored, c.path); ok != (c.want != "") || ok && got != c.want {
+			t.Errorf("%s as %s: got %q, %t; want %q", c.stored, c.path, got, ok, c.want)
+		}
+	}
+}
+
 func TestACheckReadsASecretOfANodeOnlyIfItsContentMatters(t *testing.T) {
 	const failing = `{{ fail "wrong" }}{{ end }}`
 	worker := newWorker(t)

@@ -18,13 +18,14 @@ func Recover(s fleet.State, edit fleet.Edit, rev fleet.Revision, others bool) fl
 	for _, r := range edit.Refs() {
 		named[r] = true
 	}
+	edit.Puts = slices.Clip(edit.Puts)
 	for n := range s.AllNodeSecrets() {
 		owner := fleet.Ref{Kind: fleet.ObjectNode, Name: n.OwnerAt(rev)}
 		if owner.Name == "" {
 			continue
 		}
 		if o, exists := s.Object(owner); others && exists && n.Deleted != 0 && !named[owner] {
-			edit.Puts, named[owner] = append(slices.Clip(edit.Puts), o), true
+			edit.Puts, named[owner] = append(edit.Puts, o), true
 		}
 		if named[owner] { // the edit itself may delete the node that has them now
 			edit.NodeSecretsOf = rev
@@ -53,17 +54,28 @@ func recovered(edit fleet.Edit, before, after fleet.State) map[string][]string {
 	return owners
 }
 
-// EditWarnings names the nodes with secrets that an edit has deleted or renamed between two states.
-func EditWarnings(before, after fleet.State, edit fleet.Edit) (warnings []string) {
-	if len(edit.Deletes)+len(edit.Renames) == 0 {
-		return nil
+// EditWarnings names the nodes with secrets that an edit of a state deletes or renames.
+func EditWarnings(s fleet.State, edit fleet.Edit) (warnings []string) {
+	newNames := map[string]string{} // "" for a node that is deleted, or replaced by a renamed one
+	for _, r := range edit.Deletes {
+		if r.Kind == fleet.ObjectNode {
+			newNames[r.Name] = ""
+		}
+	}
+	for _, r := range edit.Renames {
+		newNames[r.To] = ""
+	}
+	for _, r := range edit.Renames {
+		newNames[r.From] = r.To
 	}
 	var deleted, renamed []string
-	for n := range after.AllNodeSecrets() {
-		if owner := n.OwnerAt(before.Revision()); owner != "" && n.Deleted != 0 {
-			deleted = append(deleted, owner)
-		} else if owner != "" {
-			renamed = append(renamed, n.Node)
+	for name, to := range newNames {
+		switch {
+		case len(s.NodeSecrets(name).Files) == 0:
+		case to == "":
+			deleted = append(deleted, name)
+		default:
+			renamed = append(renamed, to)
 		}
 	}
 	if len(deleted) > 0 {

@@ -146,14 +146,16 @@ type Target struct {
 // deleted nodes count too. A stored path names the secrets of all nodes. The path by which the templates of one node
 // name its own, such as /etc/keytabs/n1, names only that.
 func Find(s fleet.State, path string) (_ Target, found bool) {
+	for _, stored := range s.NodeSecretPaths() {
+		if node, ok := overlay.NodeInSecretPath(stored, path); ok {
+			if _, has := s.NodeSecrets(node).File(stored); has {
+				return Target{stored, []string{node}}, true
+			}
+		}
+	}
 	for n := range s.AllNodeSecrets() {
-		for _, f := range n.Files {
-			if f.Path == path {
-				return Target{Path: path}, true
-			}
-			if n.Deleted == 0 && overlay.SecretPathOn(n.Node, f.Path) == path {
-				return Target{f.Path, []string{n.Node}}, true
-			}
+		if _, has := n.File(path); has {
+			return Target{Path: path}, true
 		}
 	}
 	return Target{}, false
@@ -180,20 +182,16 @@ func LackingWarnings(s fleet.State, path string, given map[string][]byte) []stri
 // CheckShared refuses a new shared secret with a path at which nodes have their own: it is most likely the file of one
 // node, which all nodes without one would get. If the shared one exists, it warns that those nodes do not get it.
 func CheckShared(s fleet.State, path string) (warnings []string, err error) {
-	var owners []string
-	stored := ""
-	for n := range s.AllNodeSecrets() {
-		for _, f := range n.Files {
-			if n.Deleted == 0 && f.Present.Size > 0 && (f.Path == path || overlay.SecretPathOn(n.Node, f.Path) == path) {
-				owners, stored = append(owners, n.Node), f.Path
-			}
-		}
+	own, found := Find(s, path)
+	if !found {
+		return nil, nil
 	}
-	if len(owners) == 0 {
+	present, none := Plan(s, fleet.SecretDelete, own.Path, own.Nodes) // it has the nodes with a content
+	if none != nil {
 		return nil, nil
 	}
 	text := fmt.Sprintf("%s: it is a secret of each node; to set that of a node: samara secret set %s FILE --nodes NODE",
-		fleet.NodeRange(owners), phrase.ShellWord(stored))
+		fleet.NodeRange(present.Nodes), phrase.ShellWord(own.Path))
 	if _, shared := s.SecretFile(path); shared {
 		return []string{"the shared secret " + path + " does not reach " + text}, nil
 	}

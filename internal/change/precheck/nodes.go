@@ -82,7 +82,7 @@ func warnOfMaintenances(_ context.Context, c rules.Change) ([]string, error) {
 }
 
 func warnOfNodeSecrets(_ context.Context, c rules.Change) ([]string, error) {
-	return nodesecrets.EditWarnings(c.Before, c.After, c.Edit), nil
+	return nodesecrets.EditWarnings(c.Before, c.Edit), nil
 }
 
 // warnOfRevoked names the nodes that get the machine of a deleted node which ran. Its certificate stays revoked.
