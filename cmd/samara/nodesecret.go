@@ -44,21 +44,21 @@ func readSecretDirectory(dir, path string) (api.NodeSecretContents, error) {
 		case err != nil:
 			return c, err
 		case !info.Mode().IsRegular() || fleet.CheckName(fleet.ObjectNode, node) != nil:
-			return c, fmt.Errorf("%q is not the file of a node; %s", file, advice)
+			return c, usagef("%q is not the file of a node; %s", file, advice)
 		case files[node] != "":
-			return c, fmt.Errorf("%q and %q are both for node %s; %s", files[node], file, node, advice)
+			return c, usagef("%q and %q are both for node %s; %s", files[node], file, node, advice)
 		}
 		if c.Contents[node], err = readSecret(file, nil); err != nil {
 			return c, err
 		}
 		files[node], total = file, total+len(c.Contents[node])
 		if total > fleet.MaxNodeSecretBytes {
-			return c, fmt.Errorf("%s has more than the %d MiB that the secrets of all nodes may have; store what "+
+			return c, usagef("%s has more than the %d MiB that the secrets of all nodes may have; store what "+
 				"nodes share only once", dir, fleet.MaxNodeSecretBytes>>20)
 		}
 	}
 	if len(files) == 0 {
-		return c, fmt.Errorf("%s has no files; %s", dir, advice)
+		return c, usagef("%s has no files; %s", dir, advice)
 	}
 	return c, nil
 }

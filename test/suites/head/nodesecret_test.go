@@ -52,18 +52,16 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 	h.samara(t, "node", "add", "n[1-3]", "--ip", "10.77.0.51", "--system-overlays", "kerberos")
 
 	for says, files := range map[string][]string{
-		"nodes n[8-9]: not found, so no secret was stored": {"n1=a", "n8=a", "n9=a"},
-		"are both for node n1":                             {"n1.keytab=a", "n1.keytab.bak=a"},
-		"is not the file of a node":                        {"n1=a", "README=a"},
-		"of node n2: it is empty":                          {"n1=a", "n2="},
-		"of node n2: a secret has at most 256 KiB":         {"n1=a", "n2=" + strings.Repeat("x", 300<<10)},
-		"has no files":                                     {".hidden=a"},
+		"are both for node n1":                     {"n1.keytab=a", "n1.keytab.bak=a"},
+		"is not the file of a node":                {"n1=a", "README=a"},
+		"of node n2: it is empty":                  {"n1=a", "n2="},
+		"of node n2: a secret has at most 256 KiB": {"n1=a", "n2=" + strings.Repeat("x", 300<<10)},
+		"has no files":                             {".hidden=a"},
 	} {
-		out, err := h.Command("secret", "set", keytab, directory(t, files...)).CombinedOutput()
-		if err == nil || !strings.Contains(string(out), says) {
-			t.Errorf("%.60q: %v, %q; want %q", files, err, out, says)
-		}
+		h.refused(t, 2, says, "secret", "set", keytab, directory(t, files...))
 	}
+	h.refused(t, 1, "nodes n[8-9]: not found, so no secret was stored",
+		"secret", "set", keytab, directory(t, "n1=a", "n8=a", "n9=a"))
 	h.prints(t, "[]", "secret", "list", "--nodes", "n[1-3]", "-o", "json")
 
 	keytabs := directory(t, "n1.keytab=Zq1first", "n2.example.org.keytab=Zq2second")
