@@ -27,6 +27,7 @@ type Edit struct {
 	Renames []Rename `json:"renames,omitempty" since:"10"`
 
 	// NodeSecretsOf gives the nodes that the edit puts the secrets that they had at a revision, and lost by a deletion.
+	// Those that they have instead are put aside, as by a deletion.
 	NodeSecretsOf Revision `json:"node_secrets_of,omitempty" since:"18"`
 
 	// NodeSecrets sets secrets of nodes, which the edit may add. Only a controller can seal them.
@@ -115,7 +116,6 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 		return s, err
 	}
 	e.moveNodeSecrets(c)
-	e.recoverNodeSecrets(c)
 	switch {
 	case len(c.Secrets) > 0:
 		return e.restoreSecrets(c.Secrets, a.rev)

@@ -3,6 +3,7 @@ package fleet
 import (
 	"encoding/binary"
 	"iter"
+	"maps"
 	"slices"
 )
 
@@ -15,14 +16,15 @@ type NodeSecrets struct {
 	Revision Revision     `json:"revision"`          // at which the node last got other contents
 	Deleted  Revision     `json:"deleted,omitempty"` // at which the node was deleted; 0 while it exists
 
-	Former []formerOwner `json:"former,omitempty"` // the oldest first
+	Former    []formerOwner `json:"former,omitempty"`    // the oldest first
+	Recovered Revision      `json:"recovered,omitempty"` // at which a rollback or a revert last brought them back
 }
 
-// A formerOwner is a node that had some NodeSecrets until it was renamed or deleted.
+// A formerOwner is a node that had some NodeSecrets until it was renamed or deleted, or got others back.
 type formerOwner struct {
-	Name    string   `json:"name"`
-	Created Revision `json:"created"`
-	Until   Revision `json:"until"`
+	Name  string   `json:"name"`
+	Since Revision `json:"since"`
+	Until Revision `json:"until"`
 }
 
 // A NodeSecret is one secret file of a node. At least one of its contents is set.
@@ -78,7 +80,7 @@ func (n NodeSecrets) with(f NodeSecret) NodeSecrets {
 // if the node is younger, it returns "".
 func (n NodeSecrets) OwnerAt(rev Revision) string {
 	at := slices.IndexFunc(n.Former, func(o formerOwner) bool { return rev < o.Until })
-	if at < 0 || n.Former[at].Created > rev {
+	if at < 0 || n.Former[at].Since > rev {
 		return ""
 	}
 	return n.Former[at].Name
@@ -178,72 +180,71 @@ func (s State) NodeSecretPaths() []string {
 	return slices.Collect(mapSeq(s.nodeSecrets.paths.all(), func(use pathUse) string { return use.path }))
 }
 
-// moveNodeSecrets gives renamed nodes their secrets, and puts aside those of the nodes that an edit deletes or
-// replaces by a renamed one.
+// moveNodeSecrets gives renamed nodes their secrets, and applies Edit.NodeSecretsOf. It puts aside the secrets of the
+// nodes that an edit deletes, and those that others replace.
 func (e *editor) moveNodeSecrets(c Edit) {
-	if e.nodeSecrets.present.len() == 0 {
-		return
-	}
-	var leaving []NodeSecrets
-	leave := func(name string) {
-		n := e.NodeSecrets(name)
-		if len(n.Files) == 0 {
-			return
-		}
-		node, _ := e.before.Node(name)
-		expired := func(o formerOwner) bool { return o.Until <= e.history.since }
-		n.Former = append(slices.DeleteFunc(slices.Clone(n.Former), expired), formerOwner{name, node.Created, e.rev})
-		e.nodeSecrets, leaving = e.nodeSecrets.drop(n), append(leaving, n)
-	}
-	newNames := map[string]string{}
-	for _, r := range c.Renames {
-		newNames[r.From] = r.To
-		leave(r.From)
-		leave(r.To)
-	}
 	for _, r := range c.Deletes {
 		if r.Kind == ObjectNode {
-			leave(r.Name)
+			e.putSecretsAside(r.Name)
 		}
 	}
-	for _, n := range leaving {
-		if to, renamed := newNames[n.Node]; renamed {
-			n.Node, n.Revision = to, e.rev
-		} else {
-			n.Deleted = e.rev
+	arriving, renamed := map[string]NodeSecrets{}, map[string]bool{} // by the new and by the old name
+	for _, r := range c.Renames {
+		e.putSecretsAside(r.To)
+		e.putSecretsAside(r.From)
+		if n, ok := e.nodeSecrets.deleted.get(NodeSecrets{Node: r.From, Deleted: e.rev}.key()); ok {
+			arriving[r.To], renamed[r.From] = *n, true
 		}
+	}
+	recovered := e.recoverableSecrets(c, renamed)
+	for owner, n := range recovered {
+		e.putSecretsAside(owner) // they may be those of another machine
+		n.Recovered = e.rev
+		arriving[owner] = n
+	}
+	for owner, n := range arriving {
+		e.nodeSecrets = e.nodeSecrets.drop(n)
+		n.Node, n.Deleted, n.Revision = owner, 0, e.rev
 		e.nodeSecrets = e.nodeSecrets.put(n)
+	}
+	if len(recovered) > 0 && e.pending == nil { // otherwise the history has the change already
+		owners := FoldNames(slices.Sorted(maps.Keys(recovered)))
+		e.operation = &Operation{Kind: ObjectNode, Name: owners, Action: "recover secrets of"}
 	}
 }
 
-// recoverNodeSecrets applies Edit.NodeSecretsOf. What a later node of the same name has got in the meantime may be the
-// key of another machine, so that is only kept as the previous content.
-func (e *editor) recoverNodeSecrets(c Edit) {
-	if c.NodeSecretsOf == 0 {
+// putSecretsAside takes from a node the secrets that it had before the edit, and keeps them as those of a deleted node.
+func (e *editor) putSecretsAside(name string) {
+	n := e.NodeSecrets(name)
+	if len(n.Files) == 0 {
 		return
 	}
-	isPut := map[string]bool{}
+	e.nodeSecrets = e.nodeSecrets.drop(n)
+	node, _ := e.before.Node(name)
+	owner := formerOwner{Name: name, Since: max(node.Created, n.Recovered), Until: e.rev}
+	expired := func(o formerOwner) bool { return o.Until <= e.history.since }
+	n.Former, n.Deleted = append(slices.DeleteFunc(slices.Clone(n.Former), expired), owner), e.rev
+	e.nodeSecrets = e.nodeSecrets.put(n)
+}
+
+// recoverableSecrets returns the secrets that Edit.NodeSecretsOf brings back, by node. They do not include those that
+// follow one of the renamed nodes.
+func (e *editor) recoverableSecrets(c Edit, renamed map[string]bool) map[string]NodeSecrets {
+	if c.NodeSecretsOf == 0 {
+		return nil
+	}
+	lacks := map[string]bool{}
 	for _, o := range c.Puts {
 		if o.Node != nil {
-			isPut[o.Node.Name] = true
+			lacks[o.Node.Name] = true
 		}
 	}
-	var recovered []string
+	all := map[string]NodeSecrets{}
 	for n := range values(e.nodeSecrets.deleted) {
-		owner := n.OwnerAt(c.NodeSecretsOf)
-		if !isPut[owner] {
-			continue
+		follows := n.Deleted == e.rev && renamed[n.Node]
+		if owner := n.OwnerAt(c.NodeSecretsOf); lacks[owner] && !follows {
+			all[owner], lacks[owner] = n, false
 		}
-		e.nodeSecrets = e.nodeSecrets.drop(n)
-		n.Node, n.Deleted, n.Revision = owner, 0, e.rev
-		for _, later := range e.NodeSecrets(owner).Files {
-			if f, _ := n.File(later.Path); later.Present.Size > 0 {
-				n = n.with(NodeSecret{Path: later.Path, Present: f.Present, Previous: later.Present, Revision: e.rev})
-			}
-		}
-		e.nodeSecrets, recovered = e.nodeSecrets.put(n), append(recovered, owner)
 	}
-	if len(recovered) > 0 && e.pending == nil { // otherwise the history has the change already
-		e.operation = &Operation{Kind: ObjectNode, Name: FoldNames(recovered), Action: "recover secrets of"}
-	}
+	return all
 }

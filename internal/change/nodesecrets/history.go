@@ -91,11 +91,19 @@ func EditWarnings(s fleet.State, edit fleet.Edit) (warnings []string) {
 
 // RollbackWarnings names the secrets of nodes that were changed after a revision, since no rollback undoes that.
 func RollbackWarnings(s fleet.State, rev fleet.Revision) (warnings []string) {
-	changed := map[string][]string{}
+	owned := map[string]fleet.NodeSecrets{} // after the rollback
 	for n := range s.AllNodeSecrets() {
+		if owner := n.OwnerAt(rev); owner != "" {
+			owned[owner] = n
+		} else if _, taken := owned[n.Node]; n.Deleted == 0 && !taken {
+			owned[n.Node] = n
+		}
+	}
+	changed := map[string][]string{}
+	for owner, n := range owned {
 		for _, f := range n.Files {
-			if n.Deleted == 0 && f.Revision > rev && f.Previous.Size > 0 {
-				changed[f.Path] = append(changed[f.Path], n.Node)
+			if f.Revision > rev && f.Previous.Size > 0 {
+				changed[f.Path] = append(changed[f.Path], owner)
 			}
 		}
 	}
