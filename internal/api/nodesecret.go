@@ -130,14 +130,15 @@ func (r *Request) SealNodeSecrets(
 	var set fleet.SetNodeSecrets
 	for _, c := range all {
 		for _, node := range slices.Sorted(maps.Keys(c.Contents)) {
-			if f, _ := r.State.NodeSecrets(node).File(c.Path); compare && s.Equal(c.Path, f.Present, c.Contents[node]) {
+			path := nodesecrets.StoredPath(r.State, node, c.Path)
+			if f, _ := r.State.NodeSecrets(node).File(path); compare && s.Equal(path, f.Present, c.Contents[node]) {
 				continue
 			}
-			sealed, err := s.Seal(c.Path, c.Contents[node])
+			sealed, err := s.Seal(path, c.Contents[node])
 			if err != nil {
 				return nil, err
 			}
-			set.Secrets = append(set.Secrets, fleet.NewNodeSecret{Node: node, Path: c.Path, Content: sealed})
+			set.Secrets = append(set.Secrets, fleet.NewNodeSecret{Node: node, Path: path, Content: sealed})
 		}
 	}
 	if len(set.Secrets) == 0 {
@@ -199,6 +200,9 @@ func (h SecretHandler) changeNodeSecret(ctx context.Context, r *Request, c NodeS
 	nodes, err := r.existingNodes(c.Nodes)
 	if err != nil {
 		return Change{}, err
+	}
+	if len(nodes) == 1 {
+		c.Path = nodesecrets.StoredPath(r.State, nodes[0], c.Path)
 	}
 	return h.Changer.changeNodeSecret(ctx, r, c.Action, nodesecrets.Target{Path: c.Path, Nodes: nodes})
 }

@@ -136,6 +136,26 @@ func LeftoverWarnings(s fleet.State, c fleet.ChangeNodeSecret) []string {
 		"to keep it, name other nodes with --nodes", c.Path, fleet.NodeRange(deleted))}
 }
 
+// StoredPath returns the path under which a node has, or is to get, the secret that a path means on it. So
+// /etc/keytabs/n1 and /etc/keytabs/{node} are one secret of n1, and neither can hide the other.
+func StoredPath(s fleet.State, node, path string) string {
+	meant := overlay.SecretPathOn(node, path)
+	for _, f := range s.NodeSecrets(node).Files {
+		if overlay.SecretPathOn(node, f.Path) == meant {
+			return f.Path
+		}
+	}
+	if path != meant {
+		return path
+	}
+	for _, stored := range s.NodeSecretPaths() {
+		if name, ok := overlay.NodeInSecretPath(stored, path); ok && name == node {
+			return stored
+		}
+	}
+	return path
+}
+
 // A Target is a secret of some nodes.
 type Target struct {
 	Path  string   // as it is stored
@@ -144,12 +164,12 @@ type Target struct {
 
 // Find returns what a path without nodes names among the secrets of nodes, of which previous contents and those of
 // deleted nodes count too. A stored path names the secrets of all nodes. The path by which the templates of one node
-// name its own, such as /etc/keytabs/n1, names only that.
+// name its own, such as /etc/keytabs/n1, names only that, even if the node does not have it yet.
 func Find(s fleet.State, path string) (_ Target, found bool) {
 	for _, stored := range s.NodeSecretPaths() {
 		if node, ok := overlay.NodeInSecretPath(stored, path); ok {
-			if _, has := s.NodeSecrets(node).File(stored); has {
-				return Target{stored, []string{node}}, true
+			if _, exists := s.Object(fleet.Ref{Kind: fleet.ObjectNode, Name: node}); exists {
+				return Target{StoredPath(s, node, path), []string{node}}, true
 			}
 		}
 	}
@@ -165,7 +185,7 @@ func Find(s fleet.State, path string) (_ Target, found bool) {
 func LackingWarnings(s fleet.State, path string, given map[string][]byte) []string {
 	var lacking []string
 	for n := range s.ResolveAll() {
-		if given[n.Name] == nil && !Has(s, n.Name, path) && !n.BootsLocally() {
+		if given[n.Name] == nil && !Has(s, n.Name, StoredPath(s, n.Name, path)) && !n.BootsLocally() {
 			lacking = append(lacking, n.Name)
 		}
 	}

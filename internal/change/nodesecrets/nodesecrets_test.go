@@ -143,11 +143,22 @@ func TestSecretsStayWithTheirNode(t *testing.T) {
 			s.do(remove("n1"), fleet.Put(machine("n1", 9)), set("n1=other"))
 			s.rollback(s.start)
 		}, "n1=a n2=b"},
-		"a restore after that": {func(s *site) {
+		"a rollback of that rollback": {func(s *site) {
 			s.do(remove("n1"), fleet.Put(machine("n1", 9)), set("n1=other"))
 			s.rollback(s.start)
-			s.act(fleet.SecretRestore)
+			s.rollback(s.start + 3)
 		}, "n1=other n2=b"},
+		"a revert of that rollback": {func(s *site) {
+			s.do(remove("n1"), fleet.Put(machine("n1", 9)), set("n1=other"))
+			s.rollback(s.start)
+			s.revert(s.start + 4)
+		}, "n1=other n2=b"},
+		"a rollback past a namesake that was renamed, and one that has replaced it": {func(s *site) {
+			s.do(remove("n1"), fleet.Put(machine("n1", 1)), set("n1=c"), rename("n1", "x", 1))
+			s.do(fleet.Put(machine("n1", 9)), set("n1=d"))
+			s.rollback(s.start)
+			s.rollback(s.start + 6)
+		}, "n1=d n2=b x=c"},
 		"a rollback past a later namesake": {func(s *site) {
 			s.do(remove("n3"), fleet.Put(machine("n3", 9)), set("n3=other"), remove("n3"))
 			s.rollback(s.start)
@@ -180,6 +191,42 @@ func TestSecretsStayWithTheirNode(t *testing.T) {
 				t.Errorf("got %q, want %q", keytabs(s.state), c.want)
 			}
 		})
+	}
+}
+
+func TestEachOfThreeNamesakesGetsItsSecretBackInAnyOrder(t *testing.T) {
+	s := newSite(t)
+	s.do(remove("n1"), fleet.Put(machine("n1", 8)), set("n1=second"))
+	s.do(remove("n1"), fleet.Put(machine("n1", 9)), set("n1=early"), set("n1=third"))
+	had := map[fleet.Revision]string{0: "a", 3: "second", 7: "third"} // by the revisions since the start
+	for _, at := range []fleet.Revision{0, 3, 7, 0, 7, 3, 0, 3} {
+		if warnings := nodesecrets.RollbackWarnings(s.state, s.start+at); warnings != nil {
+			t.Errorf("to %d: got the warnings %q about secrets that the node will not have", at, warnings)
+		}
+		if s.rollback(s.start + at); keytabs(s.state) != "n1="+had[at]+" n2=b" {
+			t.Fatalf("to %d: got %q, want %s for n1", at, keytabs(s.state), had[at])
+		}
+	}
+	if warnings := nodesecrets.RollbackWarnings(s.state, s.start+6); len(warnings) != 1 {
+		t.Errorf("got %q, want the warning that n1 does not get its early keytab back", warnings)
+	}
+}
+
+func TestANodeHasOneSecretForEachPathOfItsTemplates(t *testing.T) {
+	s, c := newSite(t), set("n1=a", "n2=b")
+	c.Secrets[0].Path, c.Secrets[1].Path = "/keys/{node}", "/keys/n2"
+	s.do(c)
+	for _, c := range [][3]string{
+		{"n1", "/keys/n1", "/keys/{node}"}, {"n1", "/keys/{node}", "/keys/{node}"}, {"n1", "/keys/n3", "/keys/n3"},
+		{"n2", "/keys/n2", "/keys/n2"}, {"n2", "/keys/{node}", "/keys/n2"},
+		{"n3", "/keys/n3", "/keys/{node}"}, {"n3", "/other/{node}", "/other/{node}"},
+	} {
+		if got := nodesecrets.StoredPath(s.state, c[0], c[1]); got != c[2] {
+			t.Errorf("%s on %s: got %s, want %s", c[1], c[0], got, c[2])
+		}
+	}
+	if own, found := nodesecrets.Find(s.state, "/keys/common"); found {
+		t.Errorf("got %v for a path that names no node", own)
 	}
 }
 
