@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -67,6 +68,9 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		if tried = err == nil; !tried && !i.LeaveOut(err) {
 			return err
 		}
+	}
+	if err := i.trySecrets(cmd.Context()); err != nil {
+		return err
 	}
 	if i.isSite {
 		if err := i.checkResult(cmd.Context()); err != nil {
@@ -220,15 +224,29 @@ func withBlankLine(text string) string {
 	return text + "\n"
 }
 
-// storeSecrets stores the shared files that templates include. Each has its own timeout.
+// setSecret sends one shared file that templates include, with its own timeout.
+func (i *importer) setSecret(ctx context.Context, s importplan.Secret, o api.ChangeOptions) (api.Change, error) {
+	content, err := os.ReadFile(s.File)
+	if err != nil {
+		return api.Change{}, err
+	}
+	return send(ctx, i.app, api.SetSecret, api.SecretContent{Path: s.Path, Content: content}, o)
+}
+
+// trySecrets returns why the cluster would refuse one of the shared files, which are stored one after the other.
+func (i *importer) trySecrets(ctx context.Context) error {
+	for _, s := range i.Secrets {
+		if _, err := i.setSecret(ctx, s, api.ChangeOptions{DryRun: true}); errors.Is(err, fleet.ErrInvalid) {
+			return fmt.Errorf("secret %s from %s: %w; nothing was changed", s.Path, s.File, err)
+		}
+	}
+	return nil
+}
+
+// storeSecrets stores the shared files that templates include.
 func (i *importer) storeSecrets(ctx context.Context) error {
 	for _, s := range i.Secrets {
-		content, err := os.ReadFile(s.File)
-		var done api.Change
-		if err == nil {
-			secret := api.SecretContent{Path: s.Path, Content: content}
-			done, err = send(ctx, i.app, api.SetSecret, secret, api.ChangeOptions{Message: i.options.Message})
-		}
+		done, err := i.setSecret(ctx, s, api.ChangeOptions{Message: i.options.Message})
 		if err != nil {
 			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)
 		}

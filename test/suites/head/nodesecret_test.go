@@ -144,6 +144,19 @@ func (h *head) checksHeldNodes(t *testing.T) {
 	h.refused(t, 2, held, "secret", "restore", license)
 	h.refused(t, 2, held, "rollback", expired, "--secrets", "--yes")
 	h.prints(t, held, "secret", "delete", license, "--dry-run")
+
+	// The import stores no shared secret if the cluster would refuse a later one.
+	disk := serverWithKeytabs(t, 1, `"/etc/first" }}{{ Include "`+license+`"`, "etc/unused%[1]d")
+	for name, content := range map[string]string{"etc/first": "new", license: "expired"} {
+		if err := os.WriteFile(filepath.Join(disk, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	before := h.lastRevision(t)
+	h.refused(t, 2, held, "import", "warewulf", "--overwrite", "--dry-run", disk)
+	if h.refused(t, 2, held, "import", "warewulf", "--overwrite", "--yes", disk); h.lastRevision(t) != before {
+		t.Errorf("the refused import has made a change:\n%s", h.samara(t, "history"))
+	}
 }
 
 // serverWithKeytabs returns the disk of a Warewulf server whose nodes include a file each. name is its path as a
@@ -186,6 +199,12 @@ func TestTheImportStoresASecretForEachNode(t *testing.T) {
 	h.prints(t, "of n8\n", "secret", "restore", own)
 	h.wantKeytabs(t, "n8=key of n8")
 	h.prints(t, "deleted secret /srv/{node}/host-{node}.keytab of n8\n", "secret", "delete", own, "--yes")
+	h.prints(t, "added secret /srv/{node}/host-{node}.keytab of n8\n", "secret", "restore", own, "--nodes", "n8")
+	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n8\n",
+		"secret", "set", own, filepath.Join(disk, "srv/n7/host-n7.keytab"), "--nodes", "n8")
+	h.samara(t, "node", "add", "new")
+	h.prints(t, "added secret /srv/{node}/host-{node}.keytab of new\n",
+		"secret", "set", "/srv/new/host-new.keytab", filepath.Join(disk, "srv/n7/host-n7.keytab"))
 	h.samara(t, "node", "rename", "n7", "login")
 	h.wantKeytabs(t, "login=newer")
 }
