@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
@@ -32,6 +33,7 @@ const (
 type faultWatch struct {
 	log             *slog.Logger
 	machine         *machine
+	manifest        *fleet.Manifest
 	health          *health
 	reboots         *reboots
 	watchDisks      func(context.Context)
@@ -176,7 +178,10 @@ func (w *faultWatch) compare(ctx context.Context) (found []faults.Finding) {
 	if err := w.listFailedUnits(ctx); err != nil {
 		found = append(found, faults.Unread(fleet.FaultUnit, err))
 	}
-	want := faults.Declared{Mounts: w.machine.declaredMounts(), Interfaces: w.interfaces}
+	// A refresh brings the fstab of the next boot, so a switch of encrypt_disks must not count as missing swap.
+	ofNextBoot := mounttable.Mount{Path: encryption.OtherSwap(w.manifest.Disks), Swap: true}
+	mounts := slices.DeleteFunc(w.machine.declaredMounts(), func(m mounttable.Mount) bool { return m == ofNextBoot })
+	want := faults.Declared{Mounts: mounts, Interfaces: w.interfaces}
 	has := faults.Machine{FailedUnits: slices.Concat(w.units, w.retries.failedUnits(want.Mounts))}
 	if len(want.Mounts) > 0 {
 		mountinfo, err := os.ReadFile(path.Join(w.machine.root, "proc/self/mountinfo"))

@@ -143,6 +143,20 @@ func TestFaultsComeAndGoWhileTheNodeStaysHealthy(t *testing.T) {
 	})
 }
 
+func TestSwitchingEncryptionIsNoFaultBeforeTheNextBoot(t *testing.T) {
+	const plain, encrypted = "/dev/disk/by-partlabel/samara-swap", "/dev/mapper/samara-swap"
+	for encrypts, own := range map[bool]string{false: plain, true: encrypted} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newWatchedNode(t)
+			n.manifest.Disks.Encrypt = encrypts
+			n.write("etc/fstab", plain+" none swap nofail\n"+encrypted+" none swap nofail")
+			n.boot()
+			time.Sleep(2 * mountTimeout)
+			n.want("without any swap", "healthy ready "+own)
+		})
+	}
+}
+
 func TestOnlyWhatMayStillComeDelaysReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sound, failed, slow := newWatchedNode(t), newWatchedNode(t), newWatchedNode(t)

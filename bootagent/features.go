@@ -316,6 +316,7 @@ func (a *agent) connectHealth() {
 	a.faults = faultWatch{
 		log:             a.log,
 		machine:         &a.machine,
+		manifest:        &a.manifest,
 		health:          &a.health,
 		reboots:         &a.reboots,
 		watchDisks:      a.disks.watch,

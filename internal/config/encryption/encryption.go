@@ -28,6 +28,14 @@ func Device(l fleet.DiskLayout, f fleet.Filesystem) string {
 	return ""
 }
 
+// OtherSwap returns the swap device that fstab names once the setting differs from that of l.
+func OtherSwap(l fleet.DiskLayout) string {
+	if l.Encrypt {
+		return fleet.ByPartLabel + fleet.SwapLabel
+	}
+	return swap
+}
+
 // IsUsed reports whether a layout has a device to encrypt.
 func IsUsed(l fleet.DiskLayout) bool {
 	isEncrypted := func(f fleet.Filesystem) bool { return Device(l, f) != "" }
