@@ -206,7 +206,8 @@ first step of samara cluster rotate-host-keys, which has the other steps.`,
   samara cluster rotate-keys --finish`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if r.Finish && !yes || dryRun {
+			var idle string
+			if r.Finish || dryRun {
 				cluster, err := fetchFrom(cmd.Context(), a, api.GetCluster)
 				if err != nil {
 					return err
@@ -214,13 +215,16 @@ first step of samara cluster rotate-host-keys, which has the other steps.`,
 				if dryRun {
 					return a.print(cmd, result{data: cluster.Keys, text: planRotation(cluster.Keys, r)})
 				}
-				if err := a.confirm(cmd, false, "reject the old keys"+usersOfOldKeys(cluster.Keys)); err != nil {
+				if err := a.confirm(cmd, yes, "reject the old keys"+usersOfOldKeys(cluster.Keys)); err != nil {
 					return err
+				}
+				if !cluster.Keys.Rotating {
+					idle = "nothing to change: no rotation of the keys is in progress\n"
 				}
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 				keys, err := api.RotateKeys.Send(ctx, c, r, o)
-				return result{data: keys, text: formatKeys(keys)}, err
+				return result{data: keys, text: idle + formatKeys(keys)}, err
 			})
 		},
 	}
