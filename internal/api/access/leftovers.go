@@ -74,7 +74,11 @@ func leftovers(state fleet.State, who string, authors []string, now time.Time) (
 	warn("the operations", phrase.List(operations, most), "samara operation list")
 	warn("certificates of the users", phrase.List(users, most), "samara user list")
 	warn("the webhooks", phrase.List(webhooks, most), "samara webhook list")
-	warn("tokens with which a controller may still join, made on", phrase.List(tokens, most), "samara controller list")
+	if len(tokens) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s leaves behind tokens with which a controller may still join, made on "+
+			"%s; they cannot be revoked, so watch for unknown controllers: samara controller list",
+			who, phrase.List(tokens, most)))
+	}
 	return warnings
 }
 
