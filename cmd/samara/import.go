@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -30,7 +29,7 @@ type importer struct {
 	isSite, noImages, overwrite bool // see siteFlags
 
 	importplan.Plan
-	stored    api.Change                 // what storing the secrets kept and warned of
+	stored    api.Change                 // what storing the secrets changed, kept and warned of
 	columns   []nodetable.Column         // of a table
 	warnings  []string                   // about a table or a hosts file, which were printed before the plan
 	foreseen  []string                   // warnings of the change that the report has as findings
@@ -69,9 +68,11 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 			return err
 		}
 	}
-	if err := i.trySecrets(cmd.Context()); err != nil {
+	secrets, err := i.trySecrets(cmd.Context())
+	if err != nil {
 		return err
 	}
+	plan.Changed = append(plan.Changed, secrets...)
 	if i.isSite {
 		if err := i.checkResult(cmd.Context()); err != nil {
 			return err
@@ -112,6 +113,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	return i.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 		ch, err := i.change(ctx, c, i.Missing, i.options)
 		ch.Kept, ch.Warnings = i.stored.Kept, append(i.stored.Warnings, ch.Warnings...)
+		ch.Changed = append(ch.Changed, i.stored.Changed...)
 		r := i.report(cmd, ch)
 		shown := slices.Concat(plan.Warnings, i.foreseen)
 		isShown := func(warning string) bool { return slices.Contains(shown, warning) }
@@ -233,14 +235,16 @@ func (i *importer) setSecret(ctx context.Context, s importplan.Secret, o api.Cha
 	return send(ctx, i.app, api.SetSecret, api.SecretContent{Path: s.Path, Content: content}, o)
 }
 
-// trySecrets returns why the cluster would refuse one of the shared files, which are stored one after the other.
-func (i *importer) trySecrets(ctx context.Context) error {
+// trySecrets returns what storing the shared files would change, or why the cluster would refuse one of them.
+func (i *importer) trySecrets(ctx context.Context) (changed []api.Difference, _ error) {
 	for _, s := range i.Secrets {
-		if _, err := i.setSecret(ctx, s, api.ChangeOptions{DryRun: true}); errors.Is(err, fleet.ErrInvalid) {
-			return fmt.Errorf("secret %s from %s: %w; nothing was changed", s.Path, s.File, err)
+		plan, err := i.setSecret(ctx, s, api.ChangeOptions{DryRun: true})
+		if err != nil {
+			return nil, fmt.Errorf("secret %s from %s: %w; nothing was changed", s.Path, s.File, err)
 		}
+		changed = append(changed, plan.Changed...)
 	}
-	return nil
+	return changed, nil
 }
 
 // storeSecrets stores the shared files that templates include.
@@ -250,6 +254,7 @@ func (i *importer) storeSecrets(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)
 		}
+		i.stored.Changed = append(i.stored.Changed, done.Changed...)
 		i.stored.Kept = append(i.stored.Kept, done.Kept...)
 		i.stored.Warnings = append(i.stored.Warnings, done.Warnings...)
 	}

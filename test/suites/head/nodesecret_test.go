@@ -159,6 +159,24 @@ func (h *head) checksHeldNodes(t *testing.T) {
 	}
 }
 
+func TestTheImportStoresASharedSecretWhenNothingElseDiffers(t *testing.T) {
+	h, disk := newHead(t), serverWithKeytabs(t, 2, `"/etc/shared"`, "etc/unused%[1]d")
+	h.samara(t, "import", "warewulf", "--yes", disk)
+	for _, c := range []struct{ content, says string }{
+		{"first", "added secret /etc/shared"}, {"second", "set secret /etc/shared"}, {"second", "nothing to change"},
+	} {
+		if err := os.WriteFile(filepath.Join(disk, "etc/shared"), []byte(c.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		h.prints(t, c.says, "import", "warewulf", "--yes", "--overwrite", disk)
+		h.wantKeytabs(t, "n2="+c.content)
+	}
+	viewer := filepath.Join(t.TempDir(), "ci")
+	h.samara(t, "user", "add", "ci", "--role", "viewer", "--dir", viewer)
+	h.prints(t, "secret /etc/shared: to be stored", "import", "warewulf", "--overwrite", "--dry-run", disk,
+		"--server", h.Host.Address.String(), "--identity", viewer)
+}
+
 // serverWithKeytabs returns the disk of a Warewulf server whose nodes include a file each. name is its path as a
 // template computes it, and file has %[1]d for the node's number.
 func serverWithKeytabs(t *testing.T, nodes int, name, file string) string {
