@@ -46,6 +46,7 @@ func (h ConfigHandler) revert(ctx context.Context, r *Request, body RevertReques
 	o.Undo.Reverts = body.Revision
 	done, err := h.undo(ctx, r, o, func(state fleet.State) (edit fleet.Edit, err error) {
 		edit, warnings, err = revert.Plan(state, body.Revision)
+		warnings = append(warnings, nodesecrets.RevertWarnings(state, edit, body.Revision)...)
 		return nodesecrets.Recover(state, edit, body.Revision-1, false), err
 	})
 	done.Warnings = append(done.Warnings, warnings...)

@@ -89,6 +89,24 @@ func EditWarnings(s fleet.State, edit fleet.Edit) (warnings []string) {
 	return warnings
 }
 
+// RevertWarnings names the nodes of a revert's edit that may get the secrets of another machine. A revert knows
+// machines only by their names, and a rollback may since have given a name to another one.
+func RevertWarnings(s fleet.State, edit fleet.Edit, reverted fleet.Revision) []string {
+	var unsure []string
+	for _, r := range edit.Refs() {
+		n := s.NodeSecrets(r.Name)
+		isRenamed := n.OwnerAt(reverted) != ""
+		if r.Kind == fleet.ObjectNode && (n.Recovered > reverted || n.Recovered == reverted && isRenamed) {
+			unsure = append(unsure, r.Name)
+		}
+	}
+	if len(unsure) == 0 {
+		return nil
+	}
+	return []string{"the secrets of " + fleet.NodeRange(unsure) + " came back by a rollback or a revert, and may not " +
+		"fit the machine after this one; check them, or roll back instead"}
+}
+
 // RollbackWarnings names the secrets of nodes that were changed after a revision, since no rollback undoes that.
 func RollbackWarnings(s fleet.State, rev fleet.Revision) (warnings []string) {
 	owned := map[string]fleet.NodeSecrets{} // after the rollback
@@ -101,6 +119,9 @@ func RollbackWarnings(s fleet.State, rev fleet.Revision) (warnings []string) {
 	}
 	changed := map[string][]string{}
 	for owner, n := range owned {
+		if node, exists := s.Node(owner); exists && node.Created > rev && n.OwnerAt(rev) == "" {
+			continue // the rollback deletes it
+		}
 		for _, f := range n.Files {
 			if f.Revision > rev && f.Previous.Size > 0 {
 				changed[f.Path] = append(changed[f.Path], owner)

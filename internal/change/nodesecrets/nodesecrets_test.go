@@ -212,6 +212,39 @@ func TestEachOfThreeNamesakesGetsItsSecretBackInAnyOrder(t *testing.T) {
 	}
 }
 
+func TestARevertWarnsIfANameHasHadAnotherMachine(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after []fleet.Command // the rollback
+		reverts       fleet.Revision  // since the start
+		warns         bool
+	}{
+		"a rename that was rolled back": {
+			[]fleet.Command{remove("n1"), fleet.Put(machine("x", 9)), set("x=c"), rename("x", "n1", 9)}, nil, 4, true,
+		},
+		"a rollback before a rename": {
+			[]fleet.Command{remove("n1"), fleet.Put(machine("n1", 9))}, []fleet.Command{rename("n1", "x", 1)}, 3, true,
+		},
+		"the last rollback": {[]fleet.Command{remove("n1"), fleet.Put(machine("n1", 9))}, nil, 3, false},
+	} {
+		s := newSite(t)
+		s.do(c.before...)
+		s.rollback(s.start)
+		s.do(c.after...)
+		edit, _, err := revert.Plan(s.state, s.start+c.reverts)
+		if got := nodesecrets.RevertWarnings(s.state, edit, s.start+c.reverts); err != nil || (got != nil) != c.warns {
+			t.Errorf("%s: got %q, %v; want a warning: %t", name, got, err, c.warns)
+		}
+	}
+}
+
+func TestARollbackDoesNotWarnOfTheSecretsOfANodeThatItDeletes(t *testing.T) {
+	s := newSite(t)
+	s.do(fleet.Put(machine("n4", 4)), set("n4=a"), set("n4=b"))
+	if warnings := nodesecrets.RollbackWarnings(s.state, s.start); warnings != nil {
+		t.Errorf("got %q, want no warning", warnings)
+	}
+}
+
 func TestANodeHasOneSecretForEachPathOfItsTemplates(t *testing.T) {
 	s, c := newSite(t), set("n1=a", "n2=b")
 	c.Secrets[0].Path, c.Secrets[1].Path = "/keys/{node}", "/keys/n2"
