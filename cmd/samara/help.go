@@ -175,13 +175,19 @@ func commandSections(cmd *cobra.Command) []helpSection[*cobra.Command] {
 }
 
 func flagSections(cmd *cobra.Command) []helpSection[*pflag.Flag] {
+	shown := shownFlags(cmd.LocalFlags())
+	return sortUnder(flagHeadings(cmd), "Flags", shown, func(f *pflag.Flag) string { return f.Name })
+}
+
+// shownFlags returns the flags of a set that are not hidden.
+func shownFlags(set *pflag.FlagSet) []*pflag.Flag {
 	var shown []*pflag.Flag
-	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+	set.VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {
 			shown = append(shown, f)
 		}
 	})
-	return sortUnder(flagHeadings(cmd), "Flags", shown, func(f *pflag.Flag) string { return f.Name })
+	return shown
 }
 
 // helpAllFlag makes the help of cmd show only its common flags, and adds the flag that shows all.
@@ -244,7 +250,7 @@ func printUsage(cmd *cobra.Command) error {
 		text += "\n" + s.title + ":\n" + describedFlags(s.items...).FlagUsages()
 	}
 	if cmd.HasAvailableInheritedFlags() {
-		text += "\nGlobal Flags:\n" + cmd.InheritedFlags().FlagUsages()
+		text += "\nGlobal Flags:\n" + describedFlags(shownFlags(cmd.InheritedFlags())...).FlagUsages()
 	}
 	if cmd.HasAvailableSubCommands() {
 		text += "\nUse \"" + cmd.CommandPath() + " [command] --help\" for more information about a command.\n"

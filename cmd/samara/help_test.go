@@ -118,3 +118,14 @@ func TestTheHelpOfSettingsFitsTwoScreensAndShowsAllOnRequest(t *testing.T) {
 		})
 	}
 }
+
+func TestTheHelpShowsSwitchesWithoutAValue(t *testing.T) {
+	all := allCommands(t)
+	all[0].PersistentFlags().Bool("global-switch", false, "a switch that all commands inherit")
+	for _, c := range all {
+		c.InitDefaultHelpFlag()
+		if usage := c.UsageString(); strings.Contains(usage, "[=true|false]") {
+			t.Errorf("%s: got a switch with a value in:\n%s", c.CommandPath(), usage)
+		}
+	}
+}
