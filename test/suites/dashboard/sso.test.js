@@ -14,7 +14,7 @@ const { FILES: files, PAGE: page } = process.env;
 const issuer = `https://${process.env.PROVIDER}`, secret = "a secret+with/symbols";
 const { hostname, port } = new URL(issuer);
 const dashboards = controllers.map(({ address }) => `https://${address}:7604/`);
-const groups = { ada: ["staff", "hpc-admins"], tom: ["physics"], eve: ["staff"] };
+const groups = { ada: ["staff", "hpc-admins"], mia: ["hpc-admins"], tom: ["physics"], eve: ["staff"] };
 
 const server = createServer({ key: readFileSync(`${files}/ca.key`), cert: readFileSync(`${files}/ca.crt`) },
   new Provider(issuer, {
@@ -223,8 +223,13 @@ test("logins, links and certificates outlast the provider", async (t) => {
 });
 
 test("an admin ends the logins of one person, and then all", async (t) => {
-  assert.match(await samara(...documented("sso logins")), /ada@example.org/);
+  await logInOnCommandLine(t, "mia", await firstLogin());
+  await as("mia", "node", "list");
+  const logins = await samara(...documented("sso logins"));
+  assert.match(logins, /ada@example.org/);
+  assert.match(logins, /mia@example.org/);
   await samara(...documented("sso revoke mia"), "--yes");
+  await assert.rejects(as("mia", "node", "list"), /was revoked.*samara login/);
   await as("ada", "node", "list");
   await samara(...documented("sso revoke"), "--yes");
   await assert.rejects(as("ada", "node", "list"), /was revoked.*samara login/);
