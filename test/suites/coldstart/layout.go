@@ -18,6 +18,7 @@ type Kind struct {
 	Level   int // its nodes start after those of all lower levels, and stop before them
 	Nodes   int
 	Model   string // of its machines; "" for redfish.Model
+	BIOS    string // a setting NAME=VALUE that the profile gets before any BMC is read; "" for none
 
 	// Its nodes fill a number of racks evenly. The racks are numbered from FirstRack.
 	FirstRack, Racks int

@@ -73,8 +73,15 @@ func TestPageOfDailyCommands(t *testing.T) {
 func TestPageOnFirmware(t *testing.T) {
 	const brief = time.Second / 4
 	s := newSite(t, coldstart.Layout{
-		Boot:  time.Second,
-		Kinds: []coldstart.Kind{{Profile: "compute", Nodes: 3, Racks: 1, Firmware: brief, Shutdown: brief}},
+		Boot: time.Second,
+		Kinds: []coldstart.Kind{{
+			Profile:  "compute",
+			Nodes:    3,
+			Racks:    1,
+			BIOS:     "SetupKey=secret", // the page removes this password
+			Firmware: brief,
+			Shutdown: brief,
+		}},
 	})
 	c := s.Controllers[0]
 	_, err := c.Run(t.Context(), "node", "hardware", "@all", "--refresh")

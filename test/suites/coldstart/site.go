@@ -90,6 +90,9 @@ func (s *Site) configure(ctx context.Context, dir string) error {
 		if k.RackMaxStarting > 0 {
 			add = append(add, "--rack-max-starting", strconv.Itoa(k.RackMaxStarting))
 		}
+		if k.BIOS != "" {
+			add = append(add, "--bios", k.BIOS)
+		}
 		commands = append(commands, add)
 	}
 	for _, args := range commands {
