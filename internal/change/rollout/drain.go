@@ -57,7 +57,7 @@ func (t *turn) drained(n subject) outcome {
 		return t.silentDrained(n)
 	case isBetweenBoots(b) && (!t.isNew(t.Now) || !b.LastSeen.Before(t.elected)): // a new leader may have been cut off
 		return outcome{verdict: complete}
-	case !nodestate.MayHaveJobs(b): // the answer to a later report keeps them away
+	case !t.mayGetJobs(b): // the answer to a later report keeps them away
 		return t.confirm(n, complete)
 	case b.Health.Withdrawal == "":
 		return fail("its agent is of an earlier release, and cannot drain it without a reboot; " +
@@ -68,6 +68,13 @@ func (t *turn) drained(n subject) outcome {
 		return fail("%s", b.Failure)
 	}
 	return outcome{}
+}
+
+// mayGetJobs reports whether a node without a scheduler may have jobs by the time that a request reaches it. A node
+// that is coming up can start one before it reports that it is ready. Repairs and rollbacks do not wait for such a
+// boot, since it is what they replace. Nobody waits for an earlier agent, which cannot report a drain.
+func (t *turn) mayGetJobs(b fleet.Boot) bool {
+	return nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b, t.Now) && !isUnasked(t.one) && b.Health.Withdrawal != ""
 }
 
 // lacksOwnDrain reports whether only its drain command keeps jobs from a node, and has not ended in its present boot. A

@@ -267,6 +267,30 @@ func TestANodeThatHasBootedSinceItsDrainIsDrainedAgain(t *testing.T) {
 	`)
 }
 
+func TestANodeThatIsComingUpKeepsItsPowerUntilItHasDrained(t *testing.T) {
+	play(t, nextTurn, `
+		set drain=wait, boots, health withdrawal=possible, power-off, in drain:
+			at manifest, after 5s => wake c1
+			at switched, after 5s => wake c1
+			at booted, health withdrawal=draining, after 5s => -
+			at booted, health withdrawal=drained, after 5s => c1 to shutdown
+			at image, reports failure=timeout, after 5s => c1 to shutdown
+			at booted, quarantined, after 5s => c1 to shutdown
+			at image, after 16m => c1 to shutdown
+			at network => c1 to shutdown
+			at image, health withdrawal=, after 5s => c1 to shutdown
+		set drain=wait, boots, +1m, health withdrawal=possible, at switched:
+			cluster-stop, in drain, after 5s => wake c1
+			maintenance-start, in drain, after 5s => wake c1
+			power-off, in shutdown => wake c1
+			power-off, in shutdown, reports failure=timeout => soft c1
+			reboot stages=drain+cycle, in cycle, after 1m => wake c1
+			cluster-stop stages=shutdown, in shutdown => soft c1
+		set drain=wait, boots, quarantined, repair, in drain, at image, health failure= withdrawal=possible, after 5s
+			=> c1 to reset
+	`)
+}
+
 func TestAReturnThatWaitsGivesWayToAnOrder(t *testing.T) {
 	play(t, nextTurn, `
 		compute after=storage, slurm, seen drained own, cluster-stop, paused, reboot, in return, s1 dies:

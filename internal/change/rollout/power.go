@@ -118,7 +118,7 @@ func (t *turn) followStop(n subject) outcome {
 
 // drainedForStop returns complete unless a node may have got jobs since its stage of the drain.
 func (t *turn) drainedForStop(n subject) outcome {
-	if !t.lacksOwnDrain(n) || !nodestate.MayHaveJobs(n.boot) || n.boot.Health.PoweringOff {
+	if !t.lacksOwnDrain(n) || !t.mayGetJobs(n.boot) || n.boot.Health.PoweringOff {
 		return outcome{verdict: complete}
 	}
 	o := t.drained(n)

@@ -43,7 +43,7 @@ func IsOnItsWay(b fleet.Boot, now time.Time) bool {
 	case len(b.Phases) == 1 && b.Phases[0].Phase == fleet.PhasePower:
 		return b.PoweredOff.IsZero() && now.Sub(b.Phases[0].At) < startPatience
 	}
-	return IsAlive(b, now) && b.LastFailure() == "" && (b.Rebooting || now.Sub(b.Progress().At) < startPatience)
+	return IsAlive(b, now) && makesProgress(b, now)
 }
 
 // MayHaveJobs reports whether jobs may run on a node by its last report, even if it is silent since. The scheduler's
@@ -51,4 +51,16 @@ func IsOnItsWay(b fleet.Boot, now time.Time) bool {
 func MayHaveJobs(b fleet.Boot) bool {
 	healthy := b.Reached(fleet.PhaseReady) || b.Health.Checks != "" && b.Health.Failure == ""
 	return healthy && !b.Rebooting
+}
+
+// IsComingUp reports whether a node may pass its health checks before its next report arrives: it needs no controller
+// any more, and its boot has neither failed nor stalled.
+func IsComingUp(b fleet.Boot, now time.Time) bool {
+	isUnchecked := !b.Reached(fleet.PhaseReady) && b.Health.Checks == "" && b.Health.Failure == ""
+	return HasAgent(b, now) && isUnchecked && !b.Rebooting && makesProgress(b, now)
+}
+
+// makesProgress reports whether a boot has moved on lately, and is not failing.
+func makesProgress(b fleet.Boot, now time.Time) bool {
+	return b.LastFailure() == "" && (b.Rebooting || now.Sub(b.Progress().At) < startPatience)
 }

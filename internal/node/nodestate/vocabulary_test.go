@@ -39,10 +39,10 @@ func TestWordsForHowANodeIs(t *testing.T) {
 		"hung in its firmware": {at(power, startPatience), ""},
 		"switched off there":   {at(power, 0, off), ""},
 		"before its manifest":  {at(fleet.PhaseNetwork, 0), "alive on-its-way"},
-		"with its image":       {at(image, 0), "alive agent on-its-way"},
+		"with its image":       {at(image, 0), "alive agent on-its-way coming-up"},
 		"failing a step":       {at(image, 0, fails), "alive agent"},
 		"without progress":     {at(image, startPatience, reports), "alive agent"},
-		"booted":               {at(booted, 0), "alive agent up"},
+		"booted":               {at(booted, 0), "alive agent up coming-up"},
 		"past its checks":      {at(booted, 0, checked), "alive agent up jobs"},
 		"quarantined at once":  {at(booted, 0, checked, sick), "alive agent up"},
 		"ready":                {at(ready, 0), "alive agent up ready stays-ready healthy jobs"},
@@ -66,6 +66,7 @@ func TestWordsForHowANodeIs(t *testing.T) {
 		add("stays-ready", StaysReady(c.boot, now))
 		add("healthy", IsHealthy(c.boot, now))
 		add("on-its-way", IsOnItsWay(c.boot, now))
+		add("coming-up", IsComingUp(c.boot, now))
 		add("jobs", MayHaveJobs(c.boot))
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
