@@ -16,7 +16,7 @@ import (
 // TestACrowdBootsAndRebootsOverIPv6 has nodes boot through a relay and the boot queue, and follow a rollout.
 func TestACrowdBootsAndRebootsOverIPv6(t *testing.T) {
 	cluster := newClusterOf(t, lab.IPv6, 3, "--max-booting", "4")
-	c, err := crowd.Open(t.Context(), cluster, crowd.Config{Nodes: 120, Image: "lab"})
+	c, err := crowd.Open(t.Context(), cluster, crowd.Config{Nodes: 120, Image: "lab", Firmware: firmwareTime})
 	check(t, err)
 	var running sync.WaitGroup
 	running.Go(func() { c.Run(t.Context()) })

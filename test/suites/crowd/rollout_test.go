@@ -37,18 +37,24 @@ func waitForRollout(t *testing.T, c *lab.Controller, wanted func(api.RolloutView
 	return v
 }
 
+// firmwareTime is how long the machines of a rollout spend in their firmware. Without that time, a node can reach a
+// follower before the step of its wave does. It then boots its old image, and the rollout reboots it a second time.
+const firmwareTime = time.Second
+
 func never(api.RolloutView) bool { return false }
 
 // TestRolloutOverThousandsOfNodes switches 5,000 nodes on at once. One in a hundred fails with version 2 of the image, and one in five with version 3.
 func TestRolloutOverThousandsOfNodes(t *testing.T) {
 	const nodes, largest = 5000, 500
 	cluster := newCluster(t, 3)
-	c, err := crowd.Open(t.Context(), cluster, crowd.Config{Nodes: nodes, Image: "lab", Health: func(node int, image fleet.ImageRef) string {
+	health := func(node int, image fleet.ImageRef) string {
 		if image.Version == 2 && node%100 == 99 || image.Version == 3 && node%5 == 4 {
 			return "7 GPUs instead of 8"
 		}
 		return ""
-	}})
+	}
+	config := crowd.Config{Nodes: nodes, Image: "lab", Health: health, Firmware: firmwareTime}
+	c, err := crowd.Open(t.Context(), cluster, config)
 	check(t, err)
 	var running sync.WaitGroup
 	running.Go(func() { c.Run(t.Context()) })
