@@ -109,7 +109,7 @@ release: ## build packages, programs, sources, SBOM and repositories into out/re
 
 .PHONY: vulncheck
 vulncheck: ## look for known vulnerabilities in the code that Samara calls; GOVULNDB=URL names a mirror of the list
-	./test/vulncheck $(if $(GOVULNDB),-db $(GOVULNDB)) -tags=$(TAGS)
+	go tool -modfile=test/tools/govulncheck/go.mod govulncheck $(if $(GOVULNDB),-db $(GOVULNDB)) -tags=$(TAGS) ./cmd/...
 
 .PHONY: demo
 demo: ## three controllers and four machines that boot a real Debian; NETWORK=ipv6 without IPv4; IMAGE= with your image or Containerfile

@@ -141,7 +141,6 @@ func readers() []reader {
 		{"test/mergegen/", ""},
 		{"test/changed/", ""},
 		{"test/tools/dex/", ""}, // only a long test uses it
-		{"test/vulncheck", ""},
 		{"test/tools/actionlint/", ""},
 		{"test/tools/govulncheck/", ""},
 		{"test/tools/oapi-codegen/", "docs"},
