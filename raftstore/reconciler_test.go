@@ -269,8 +269,9 @@ func TestControllerRemovedWhileItWasAwayLeavesTheOthersAlone(t *testing.T) {
 	c.kill(id)
 	c.propose(fleet.RemoveController{ID: id})
 	c.settled()
-	// Raft goes on for a while to try and send it what it misses, its removal included. It shall never hear of it.
-	c.addrs[id] = ""
+	// Raft goes on for a while to try and send it what it misses, its removal included. It shall never hear of it,
+	// so it comes back on another host. On its own host, the kernel may give it the same port again.
+	c.addrs[id] = c.a.host(4).String() + ":0"
 	gone := c.revive(id)
 	delete(c.stores, id)
 	t.Cleanup(func() { gone.stop(t) })
