@@ -70,11 +70,11 @@ func (t *turn) drained(n subject) outcome {
 	return outcome{}
 }
 
-// mayGetJobs reports whether a node without a scheduler may have jobs by the time that a request reaches it. A node
-// that is coming up can start one before it reports that it is ready. Repairs and rollbacks do not wait for such a
-// boot, since it is what they replace. Nobody waits for an earlier agent, which cannot report a drain.
+// mayGetJobs reports whether a node without a scheduler may have jobs by the time that a request reaches it. A booting
+// node can start one before it reports that it is ready. Repairs and rollbacks do not wait for such a boot, since it is
+// what they replace. Nobody waits for an earlier agent, which cannot report a drain.
 func (t *turn) mayGetJobs(b fleet.Boot) bool {
-	return nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b, t.Now) && !isUnasked(t.one) && b.Health.Withdrawal != ""
+	return nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b) && !isUnasked(t.one) && b.Health.Withdrawal != ""
 }
 
 // lacksOwnDrain reports whether only its drain command keeps jobs from a node, and has not ended in its present boot. A

@@ -284,8 +284,16 @@ func TestANodeThatIsComingUpKeepsItsPowerUntilItHasDrained(t *testing.T) {
 			maintenance-start, in drain, after 5s => wake c1
 			power-off, in shutdown => wake c1
 			power-off, in shutdown, reports failure=timeout => soft c1
+			power-off, in shutdown, dies => status c1
+			power-off, in shutdown, mute, after 1h => status c1
+			power-off, in shutdown, reports failure=timeout, dies => soft c1
+			dies, +1m, power-off, in shutdown => soft c1
+			cluster-stop, in shutdown, dies => status c1
+			reboot stages=drain+cycle, in cycle, dies => status c1
 			reboot stages=drain+cycle, in cycle, after 1m => wake c1
 			cluster-stop stages=shutdown, in shutdown => soft c1
+			rollout => wake c1
+			rollback => reboot c1
 		set drain=wait, boots, quarantined, repair, in drain, at image, health failure= withdrawal=possible, after 5s
 			=> c1 to reset
 	`)

@@ -53,11 +53,11 @@ func MayHaveJobs(b fleet.Boot) bool {
 	return healthy && !b.Rebooting
 }
 
-// IsComingUp reports whether a node may pass its health checks before its next report arrives: it needs no controller
-// any more, and its boot has neither failed nor stalled.
-func IsComingUp(b fleet.Boot, now time.Time) bool {
+// IsComingUp reports whether a node may have passed its health checks since its last report, even if it is silent by
+// now. By that report it needs no controller any more, and its boot has neither failed nor stalled.
+func IsComingUp(b fleet.Boot) bool {
 	isUnchecked := !b.Reached(fleet.PhaseReady) && b.Health.Checks == "" && b.Health.Failure == ""
-	return HasAgent(b, now) && isUnchecked && !b.Rebooting && makesProgress(b, now)
+	return b.Reached(fleet.PhaseManifest) && !b.Local && isUnchecked && !b.Rebooting && makesProgress(b, b.LastSeen)
 }
 
 // makesProgress reports whether a boot has moved on lately, and is not failing.

@@ -40,6 +40,7 @@ func TestWordsForHowANodeIs(t *testing.T) {
 		"switched off there":   {at(power, 0, off), ""},
 		"before its manifest":  {at(fleet.PhaseNetwork, 0), "alive on-its-way"},
 		"with its image":       {at(image, 0), "alive agent on-its-way coming-up"},
+		"silent with it":       {at(image, time.Hour), "coming-up"},
 		"failing a step":       {at(image, 0, fails), "alive agent"},
 		"without progress":     {at(image, startPatience, reports), "alive agent"},
 		"booted":               {at(booted, 0), "alive agent up coming-up"},
@@ -66,7 +67,7 @@ func TestWordsForHowANodeIs(t *testing.T) {
 		add("stays-ready", StaysReady(c.boot, now))
 		add("healthy", IsHealthy(c.boot, now))
 		add("on-its-way", IsOnItsWay(c.boot, now))
-		add("coming-up", IsComingUp(c.boot, now))
+		add("coming-up", IsComingUp(c.boot))
 		add("jobs", MayHaveJobs(c.boot))
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
