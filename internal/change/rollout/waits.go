@@ -187,6 +187,8 @@ func (e *explainer) whyDraining(node string, _ int) string {
 		text = "silent, and draining until the node reports or its BMC reports that the power is off"
 	case hasScheduler && e.Jobs[node].JobCount == 0:
 		text = "draining until the scheduler confirms that they are empty"
+	case !hasScheduler && nodestate.IsComingUp(b) && b.Health.Withdrawal != fleet.WithdrawalDraining:
+		text = "still booting, so the drain command has not run yet"
 	}
 	if next := e.obstacleAfter(node); next != "" {
 		return text + "; after that, " + next

@@ -52,6 +52,10 @@ func TestAViewSaysHowFarEachNodeIs(t *testing.T) {
 			=> c1: drained, and next in line
 			set drain=wait => c1: draining until no job runs there
 			set drain=wait, health withdrawal=drained => c1: drained, and next in line
+			set drain=wait, boots, at image => c1: still booting, so the drain command has not run yet
+			set drain=wait, boots, at booted, health withdrawal=draining => c1: draining until no job runs there
+			set drain=wait, boots, at image, dies => c1: silent, and draining until the node reports *
+			boots, at image, slurm => c1: draining until the scheduler confirms that they are empty
 			slurm => c1: draining until the scheduler confirms that they are empty
 			slurm, job 1h => c1: draining until no job runs there
 			slurm, job none => c1: drained, and next in line
