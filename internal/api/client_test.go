@@ -272,9 +272,11 @@ func says(err error, asked *atomic.Int32) http.Handler {
 	})
 }
 
+// deadAddress returns an address where nobody listens. The servers of the tests are on another host, since the kernel
+// may give them the same port.
 func deadAddress(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", "127.0.0.99:0")
 	if err != nil {
 		t.Fatal(err)
 	}
