@@ -312,10 +312,11 @@ func TestFailedWriteEndsTheStore(t *testing.T) {
 	}
 }
 
+// The test waits for the default timeout of a write. A shorter one would also end healthy writes on a busy machine.
 func TestStalledWriteEndsTheStore(t *testing.T) {
+	t.Parallel()
 	stall, release := make(chan struct{}), make(chan struct{})
 	s := startSingle(t, t.TempDir(), func(c *Config) {
-		c.WriteTimeout = 100 * time.Millisecond
 		c.wrapDisk = func(d disk) disk {
 			return &faultyDisk{disk: d, fault: func() error {
 				select {

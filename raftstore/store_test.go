@@ -134,9 +134,9 @@ func TestReplicaOutlivesFailedWrites(t *testing.T) {
 }
 
 func TestReplicaOutlivesAStalledWrite(t *testing.T) {
+	t.Parallel()
 	stall, release := make(chan struct{}), make(chan struct{})
 	r := startStore(t, t.TempDir(), func(c *Config) {
-		c.WriteTimeout = time.Second
 		c.wrapDisk = func(d disk) disk {
 			return &faultyDisk{disk: d, fault: func() error {
 				select {
