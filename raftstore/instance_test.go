@@ -182,6 +182,39 @@ func TestLeadingEndsWithTheStore(t *testing.T) {
 	}
 }
 
+// Raft still leads until it is shut down. Callers that are told so ask again at once, and hold up the shutdown.
+func TestNoLeaderIsReportedAfterTheEnd(t *testing.T) {
+	for phrase, c := range map[string]struct {
+		end  func(s *instance, cancel context.CancelFunc)
+		want error
+	}{
+		"the disk has failed": {func(s *instance, _ context.CancelFunc) { s.end(syscall.EIO) }, syscall.EIO},
+		"the store is closed": {func(s *instance, _ context.CancelFunc) { s.end(ErrClosed) }, ErrClosed},
+		"the caller gives up": {func(_ *instance, cancel context.CancelFunc) { cancel() }, context.Canceled},
+	} {
+		t.Run(phrase, func(t *testing.T) {
+			s, err := open(t.TempDir(), "c1", testAuthority(t), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = s.run(t.Context()) }() // it returns the failure
+			defer s.end(ErrClosed)
+			ctx, cancel := context.WithCancel(testContext(t))
+			defer cancel()
+			if err := errors.Join(s.bootstrap(), s.waitForKnownLeader(ctx)); err != nil {
+				t.Fatal(err)
+			}
+			c.end(s, cancel)
+			if _, err := s.leaderContext(ctx); !errors.Is(err, c.want) {
+				t.Errorf("Leading: %v, want %v", err, c.want)
+			}
+			if err := s.waitForKnownLeader(ctx); !errors.Is(err, c.want) {
+				t.Errorf("WaitLeader: %v, want %v", err, c.want)
+			}
+		})
+	}
+}
+
 func TestStoreRestartsFromSnapshotAndLog(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -213,7 +213,7 @@ func (i *instance) waitForKnownLeader(ctx context.Context) error {
 func (i *instance) waitForLeadershipChange(ctx context.Context, ok func(context.Context) bool) error {
 	ctx, cancel := i.mergeContext(ctx)
 	defer cancel()
-	for {
+	for ctx.Err() == nil { // Raft leads on after the instance has ended, until it is shut down
 		changed := i.leadershipChanged.next()
 		if ok(ctx) {
 			return nil
@@ -222,7 +222,7 @@ func (i *instance) waitForLeadershipChange(ctx context.Context, ok func(context.
 		case <-changed:
 		case <-time.After(i.config.HeartbeatTimeout): // a leader that fails to transfer leadership leads on without a change
 		case <-ctx.Done():
-			return context.Cause(ctx)
 		}
 	}
+	return context.Cause(ctx)
 }
