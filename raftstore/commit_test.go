@@ -37,22 +37,23 @@ func TestControllerThatStartsAloneHasTheLastChange(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			g := newGroup(t, 3, nil)
-			rev := g.add("last")
-			g.agree(rev)
-			for _, r := range g.stores {
-				end(t, r, uint64(rev))
-			}
-			for id := range g.dirs {
-				g.stop(id)
-			}
-			for id := range g.dirs {
-				if _, ok := g.start(id).State().Node("last"); !ok {
-					t.Errorf("controller %s lacks the last change", id)
+			inVirtualTime(t, func(t *testing.T) {
+				g := newGroup(t, 3, nil)
+				rev := g.add("last")
+				g.agree(rev)
+				for _, r := range g.stores {
+					end(t, r, uint64(rev))
 				}
-				g.stop(id)
-			}
+				for id := range g.dirs {
+					g.stop(id)
+				}
+				for id := range g.dirs {
+					if _, ok := g.start(id).State().Node("last"); !ok {
+						t.Errorf("controller %s lacks the last change", id)
+					}
+					g.stop(id)
+				}
+			})
 		})
 	}
 }

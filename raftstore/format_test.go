@@ -48,38 +48,39 @@ func TestNewerSnapshotIsNotOpened(t *testing.T) {
 
 // TestMixedReleases runs two controllers that know one format more than the third.
 func TestMixedReleases(t *testing.T) {
-	b := newPeerNetwork()
-	g := newGroup(t, 3, func(c *Config) {
-		fastElections(c)
-		c.Peer = b.peer(c.Address)
-		c.ReconcileInterval = time.Hour
-		if c.ID != "c3" {
-			c.Format = fleet.Format + 1
+	inVirtualTime(t, func(t *testing.T) {
+		b := newPeerNetwork()
+		g := newGroup(t, 3, func(c *Config) {
+			c.Peer = b.peer(c.Address)
+			c.ReconcileInterval = time.Hour
+			if c.ID != "c3" {
+				c.Format = fleet.Format + 1
+			}
+		})
+		b.addAll(g)
+		revision := initCluster(t, g.leader().instance, fleet.Format, g.addrs)
+		add := addNode("n1")
+		add.ID = "with-an-id"
+		for id, r := range g.stores {
+			awaitRevision(t, r.instance, revision) // a controller writes in the format of what it has applied
+			if _, err := r.propose(testContext(t), add); err != nil {
+				t.Errorf("a change by %s: %v", id, err)
+			}
+		}
+		old := g.stores["c3"]
+		delete(g.stores, "c3")
+		revision, err := g.stores["c1"].propose(testContext(t), fleet.Entry{Command: fleet.SetFormat{Format: fleet.Format + 1}, At: time.Now(), Author: "test"})
+		if err != nil {
+			t.Fatalf("raise the format: %v", err)
+		}
+		if err := awaitRun(t, old); !errors.Is(err, fleet.ErrUndecodable) || !strings.Contains(err.Error(), "upgrade samara") {
+			t.Errorf("the older controller met a newer entry: %v; want %v and the fix", err, fleet.ErrUndecodable)
+		}
+		awaitRevision(t, g.stores["c2"].instance, revision)
+		if _, err := g.stores["c2"].propose(testContext(t), addNode("n2")); err != nil {
+			t.Errorf("the others: %v", err)
 		}
 	})
-	b.addAll(g)
-	revision := initCluster(t, g.leader().instance, fleet.Format, g.addrs)
-	add := addNode("n1")
-	add.ID = "with-an-id"
-	for id, r := range g.stores {
-		awaitRevision(t, r.instance, revision) // a controller writes in the format of what it has applied
-		if _, err := r.propose(testContext(t), add); err != nil {
-			t.Errorf("a change by %s: %v", id, err)
-		}
-	}
-	old := g.stores["c3"]
-	delete(g.stores, "c3")
-	revision, err := g.stores["c1"].propose(testContext(t), fleet.Entry{Command: fleet.SetFormat{Format: fleet.Format + 1}, At: time.Now(), Author: "test"})
-	if err != nil {
-		t.Fatalf("raise the format: %v", err)
-	}
-	if err := awaitRun(t, old); !errors.Is(err, fleet.ErrUndecodable) || !strings.Contains(err.Error(), "upgrade samara") {
-		t.Errorf("the older controller met a newer entry: %v; want %v and the fix", err, fleet.ErrUndecodable)
-	}
-	awaitRevision(t, g.stores["c2"].instance, revision)
-	if _, err := g.stores["c2"].propose(testContext(t), addNode("n2")); err != nil {
-		t.Errorf("the others: %v", err)
-	}
 }
 
 // laterFormat is that of laterEdit, far beyond any real one.
@@ -97,58 +98,60 @@ func later(id string, edit fleet.Edit) fleet.Entry {
 }
 
 func TestFormatRisesWhenAChangeNeedsItAndAllReadIt(t *testing.T) {
-	var upgraded atomic.Bool
-	c := newCluster(t, 3, func(c *Config) {
-		if c.ID != "c3" || upgraded.Load() {
-			c.Format = laterFormat
-		}
-	})
-	change := later("new-field", fleet.Put(fleet.Node{Name: "n1"}))
-	// propose goes on while there is no leader, or a controller that was just started has not answered.
-	propose := func(by string, e fleet.Entry, transient string) (rev fleet.Revision, err error) {
-		c.until("a verdict", func() bool {
-			rev, err = c.stores[by].propose(testContext(t), e)
-			return err == nil || fleet.IsRefusal(err) && !strings.Contains(err.Error(), transient)
+	inVirtualTime(t, func(t *testing.T) {
+		var upgraded atomic.Bool
+		c := newCluster(t, 3, func(c *Config) {
+			if c.ID != "c3" || upgraded.Load() {
+				c.Format = laterFormat
+			}
 		})
-		return rev, err
-	}
-	wantFormat := func(when string, want int) {
-		t.Helper()
-		c.agree(c.add(strings.ReplaceAll(when, " ", "-")))
-		if got := c.stores["c1"].State().Format(); got != want {
-			t.Errorf("%s: format %d, want %d", when, got, want)
+		change := later("new-field", fleet.Put(fleet.Node{Name: "n1"}))
+		// propose goes on while there is no leader, or a controller that was just started has not answered.
+		propose := func(by string, e fleet.Entry, transient string) (rev fleet.Revision, err error) {
+			c.until("a verdict", func() bool {
+				rev, err = c.stores[by].propose(testContext(t), e)
+				return err == nil || fleet.IsRefusal(err) && !strings.Contains(err.Error(), transient)
+			})
+			return rev, err
 		}
-	}
-	const silent = "c3 does not answer: start it, or remove it from the cluster"
-
-	for _, by := range []string{"c1", "c2"} {
-		const want = "holders needs newer controllers, with a development version of format 99; " +
-			"c3 runs an earlier version: upgrade samara there"
-		if _, err := propose(by, change, silent); !errors.Is(err, fleet.ErrFormat) || err.Error() != want {
-			t.Errorf("proposed by %s beside an older controller: %v, want %q", by, err, want)
+		wantFormat := func(when string, want int) {
+			t.Helper()
+			c.agree(c.add(strings.ReplaceAll(when, " ", "-")))
+			if got := c.stores["c1"].State().Format(); got != want {
+				t.Errorf("%s: format %d, want %d", when, got, want)
+			}
 		}
-	}
-	wantFormat("while one is older", fleet.Format)
+		const silent = "c3 does not answer: start it, or remove it from the cluster"
 
-	c.kill("c3")
-	_, err := propose("c1", change, "c2 does not answer")
-	if !errors.Is(err, fleet.ErrFormat) || !strings.HasSuffix(err.Error(), silent) {
-		t.Errorf("while a controller is down: %v, want %q", err, silent)
-	}
+		for _, by := range []string{"c1", "c2"} {
+			const want = "holders needs newer controllers, with a development version of format 99; " +
+				"c3 runs an earlier version: upgrade samara there"
+			if _, err := propose(by, change, silent); !errors.Is(err, fleet.ErrFormat) || err.Error() != want {
+				t.Errorf("proposed by %s beside an older controller: %v, want %q", by, err, want)
+			}
+		}
+		wantFormat("while one is older", fleet.Format)
 
-	upgraded.Store(true)
-	c.revive("c3")
-	wantFormat("once all are upgraded", fleet.Format)
-	_, err = propose("c2", later("refused", fleet.Delete(fleet.ObjectNode, "nobody")), silent)
-	if !errors.Is(err, fleet.ErrNotFound) {
-		t.Errorf("a change that the state refuses: %v, want ErrNotFound", err)
-	}
-	wantFormat("after a refused change", fleet.Format)
+		c.kill("c3")
+		_, err := propose("c1", change, "c2 does not answer")
+		if !errors.Is(err, fleet.ErrFormat) || !strings.HasSuffix(err.Error(), silent) {
+			t.Errorf("while a controller is down: %v, want %q", err, silent)
+		}
 
-	if _, err := propose("c2", change, silent); err != nil {
-		t.Errorf("once all read the format: %v", err)
-	}
-	wantFormat("after the change", laterFormat)
+		upgraded.Store(true)
+		c.revive("c3")
+		wantFormat("once all are upgraded", fleet.Format)
+		_, err = propose("c2", later("refused", fleet.Delete(fleet.ObjectNode, "nobody")), silent)
+		if !errors.Is(err, fleet.ErrNotFound) {
+			t.Errorf("a change that the state refuses: %v, want ErrNotFound", err)
+		}
+		wantFormat("after a refused change", fleet.Format)
+
+		if _, err := propose("c2", change, silent); err != nil {
+			t.Errorf("once all read the format: %v", err)
+		}
+		wantFormat("after the change", laterFormat)
+	})
 }
 
 func TestChangeDoesNotConflictWithItsOwnRaiseOfTheFormat(t *testing.T) {
@@ -180,20 +183,22 @@ func TestChangeDoesNotConflictWithItsOwnRaiseOfTheFormat(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 1, func(c *Config) { c.Format = laterFormat })
-			edited, store := c.add("n0"), c.stores["c1"]
-			cluster, _ := store.State().Cluster()
-			change := later("new-field", fleet.Put(fleet.Node{Name: "n1"}))
-			change.If = test.conditions(cluster.Revision, edited)
-			if _, err := store.propose(testContext(t), change); !errors.Is(err, test.wantErr) {
-				t.Errorf("propose: %v, want %v", err, test.wantErr)
-			}
-			if got := store.State().Format(); got != test.wantFormat {
-				t.Errorf("format %d, want %d", got, test.wantFormat)
-			}
-			if want := test.conditions(cluster.Revision, edited); !slices.Equal(change.If, want) {
-				t.Errorf("the caller's conditions became %v, want %v", change.If, want)
-			}
+			inVirtualTime(t, func(t *testing.T) {
+				c := newCluster(t, 1, func(c *Config) { c.Format = laterFormat })
+				edited, store := c.add("n0"), c.stores["c1"]
+				cluster, _ := store.State().Cluster()
+				change := later("new-field", fleet.Put(fleet.Node{Name: "n1"}))
+				change.If = test.conditions(cluster.Revision, edited)
+				if _, err := store.propose(testContext(t), change); !errors.Is(err, test.wantErr) {
+					t.Errorf("propose: %v, want %v", err, test.wantErr)
+				}
+				if got := store.State().Format(); got != test.wantFormat {
+					t.Errorf("format %d, want %d", got, test.wantFormat)
+				}
+				if want := test.conditions(cluster.Revision, edited); !slices.Equal(change.If, want) {
+					t.Errorf("the caller's conditions became %v, want %v", change.If, want)
+				}
+			})
 		})
 	}
 }

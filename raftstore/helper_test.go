@@ -17,7 +17,6 @@ import (
 	"net/netip"
 	"os"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,7 +29,7 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(childDir); dir != "" {
 		os.Exit(runChild(dir))
 	}
-	// The tests mostly wait for elections and the disk, so more of them run at once than a small machine has cores.
+	// The tests mostly wait for the disk, so more of them run at once than a small machine has cores.
 	if err := flag.Set("test.parallel", "5"); err != nil {
 		panic(err)
 	}
@@ -44,19 +43,13 @@ const forgottenFuture = "github.com/hashicorp/raft.(*deferError).Error"
 
 // An authority signs certificates for tests. The subject's common name stands for the role.
 type authority struct {
-	cert   *x509.Certificate
-	key    *ecdsa.PrivateKey
-	pool   *x509.CertPool
-	number uint32 // sets its hosts apart from those of other tests
+	cert *x509.Certificate
+	key  *ecdsa.PrivateKey
+	pool *x509.CertPool
 }
 
-var authorities atomic.Uint32
-
-// host returns the address of controller n of this authority. No other test listens there, so a controller that is
-// started again finds its port free.
-func (a *authority) host(n int) netip.Addr {
-	return netip.AddrFrom4([4]byte{127, 1 + byte(a.number>>8), byte(a.number), byte(n)})
-}
+// addressOf returns the address of controller n.
+func addressOf(n int) string { return fmt.Sprintf("127.0.0.%d:7600", n) }
 
 func newAuthority() (*authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -77,7 +70,7 @@ func newAuthority() (*authority, error) {
 	}
 	pool := x509.NewCertPool()
 	pool.AddCert(cert)
-	return &authority{cert: cert, key: key, pool: pool, number: authorities.Add(1)}, nil
+	return &authority{cert: cert, key: key, pool: pool}, nil
 }
 
 // config returns TLS settings for both ends of a connection.
@@ -88,7 +81,7 @@ func (a *authority) config(role string) (*tls.Config, error) {
 	}
 	var hosts []net.IP
 	for i := range byte(16) {
-		hosts = append(hosts, net.IPv4(127, 0, 0, i+1), a.host(int(i)+1).AsSlice())
+		hosts = append(hosts, net.IPv4(127, 0, 0, i+1))
 	}
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: role},
@@ -135,31 +128,28 @@ func (h handshaker) Accept() (net.Conn, error) {
 	}
 }
 
-// newTestStream listens on a loopback port; address "" picks a free one, and so does port 0.
-func newTestStream(a *authority, address string) (*Stream, error) {
+// newTestStream listens on a free loopback port.
+func newTestStream(a *authority) (*Stream, error) {
 	config, err := a.config("controller")
 	if err != nil {
 		return nil, err
 	}
-	if address == "" {
-		address = "127.0.0.1:0"
-	}
-	l, err := net.Listen("tcp", address)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	return NewStream(handshaker{&stuckListener{Listener: l}, config}, l.Addr(), config, authorizeController), nil
+	return NewStream(handshaker{l, config}, l.Addr(), config, authorizeController), nil
 }
 
-// fast makes elections quick; the defaults are for machines that do other work too.
+// fast makes an only controller elect itself soon. It cannot lose its majority, however slow the machine is.
 func fast(c Config) Config {
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaseTimeout = 150*time.Millisecond, 150*time.Millisecond, 100*time.Millisecond
 	return c
 }
 
-// open opens a store with a stream of its own.
+// open opens a store that nobody connects to.
 func open(dir, id string, a *authority, change func(*Config)) (*instance, error) {
-	stream, err := newTestStream(a, "")
+	stream, err := newVirtualStream(a, idleNetwork(), addressOf(1))
 	if err != nil {
 		return nil, err
 	}
@@ -358,17 +348,11 @@ func (l peerClient) Status(_ context.Context, address string) (Status, error) {
 	return s.status(), nil
 }
 
-// fastElections is fast, as a change.
-func fastElections(c *Config) { *c = fast(*c) }
-
 // newWiredGroup starts controllers that ask each other, in a cluster of format 2.
 func newWiredGroup(t *testing.T, n int) (*group, *peerNetwork) {
 	t.Helper()
 	b := newPeerNetwork()
-	g := newGroup(t, n, func(c *Config) {
-		fastElections(c)
-		c.Peer = b.peer(c.Address)
-	})
+	g := newGroup(t, n, func(c *Config) { c.Peer = b.peer(c.Address) })
 	b.addAll(g)
 	g.agree(initCluster(t, g.leader().instance, fleet.Format, g.addrs))
 	return g, b

@@ -345,31 +345,31 @@ func TestFailedWriteEndsTheStore(t *testing.T) {
 	}
 }
 
-// The test waits for the default timeout of a write. A shorter one would also end healthy writes on a busy machine.
 func TestStalledWriteEndsTheStore(t *testing.T) {
-	t.Parallel()
-	stall, release := make(chan struct{}), make(chan struct{})
-	s := startSingle(t, t.TempDir(), func(c *Config) {
-		c.wrapDisk = func(d disk) disk {
-			return &faultyDisk{disk: d, fault: func() error {
-				select {
-				case <-stall:
-					<-release
-				default:
-				}
-				return nil
-			}}
+	inVirtualTime(t, func(t *testing.T) {
+		stall, release := make(chan struct{}), make(chan struct{})
+		s := startSingle(t, t.TempDir(), func(c *Config) {
+			c.wrapDisk = func(d disk) disk {
+				return &faultyDisk{disk: d, fault: func() error {
+					select {
+					case <-stall:
+						<-release
+					default:
+					}
+					return nil
+				}}
+			}
+		})
+		mustAdd(t, s.instance, "n", 1)
+		close(stall)
+		if _, err := s.propose(testContext(t), addNode("n9")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, errWriteTimeout) {
+			t.Errorf("Propose on a disk that hangs: %v, want %v and %v", err, fleet.ErrUncertain, errWriteTimeout)
+		}
+		close(release)
+		if err := awaitRun(t, s); !errors.Is(err, errWriteTimeout) || !strings.Contains(err.Error(), "check the disk") {
+			t.Errorf("Run on a disk that hung: %v; want %v and the fix", err, errWriteTimeout)
 		}
 	})
-	mustAdd(t, s.instance, "n", 1)
-	close(stall)
-	if _, err := s.propose(testContext(t), addNode("n9")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, errWriteTimeout) {
-		t.Errorf("Propose on a disk that hangs: %v, want %v and %v", err, fleet.ErrUncertain, errWriteTimeout)
-	}
-	close(release)
-	if err := awaitRun(t, s); !errors.Is(err, errWriteTimeout) || !strings.Contains(err.Error(), "check the disk") {
-		t.Errorf("Run on a disk that hung: %v; want %v and the fix", err, errWriteTimeout)
-	}
 }
 
 func TestReadsUnderWayOnAFailingDiskAreSentElsewhere(t *testing.T) {

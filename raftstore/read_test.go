@@ -16,71 +16,70 @@ import (
 )
 
 func TestFollowerThatIsCutOffReadsButStale(t *testing.T) {
-	g, b := newWiredGroup(t, 3)
-	g.agree(g.add("a"))
-	cut := g.follower()
-	b.setCut(cut.config.Address, true)
-	_ = cut.stream.Close()
-	delete(g.stores, cut.config.ID)
-	defer cut.stop(t)
-	g.add("b")
-	for _, c := range []fleet.Consistency{fleet.Default, fleet.Linearizable} {
-		ctx, cancel := context.WithTimeout(testContext(t), 500*time.Millisecond)
-		if state, err := cut.read(ctx, c); err == nil {
-			t.Errorf("%s read at revision %d from a controller that is cut off, want an error", c, state.Revision())
+	inVirtualTime(t, func(t *testing.T) {
+		g, b := newWiredGroup(t, 3)
+		g.agree(g.add("a"))
+		cut := g.follower()
+		b.setCut(cut.config.Address, true)
+		_ = cut.stream.Close()
+		delete(g.stores, cut.config.ID)
+		defer cut.stop(t)
+		g.add("b")
+		for _, c := range []fleet.Consistency{fleet.Default, fleet.Linearizable} {
+			ctx, cancel := context.WithTimeout(testContext(t), 500*time.Millisecond)
+			if state, err := cut.read(ctx, c); err == nil {
+				t.Errorf("%s read at revision %d from a controller that is cut off, want an error", c, state.Revision())
+			}
+			cancel()
 		}
-		cancel()
-	}
-	if _, ok := cut.State().Node("a"); !ok {
-		t.Error("its state lacks a node from before")
-	}
+		if _, ok := cut.State().Node("a"); !ok {
+			t.Error("its state lacks a node from before")
+		}
+	})
 }
 
 func TestOldLeaderDoesNotAnswer(t *testing.T) {
-	g, b := newWiredGroup(t, 3)
-	old := g.leader()
-	for _, c := range []fleet.Consistency{fleet.Default, fleet.Linearizable} {
-		if _, err := old.readIndex(testContext(t), c); err != nil {
-			t.Errorf("%s index of the leader: %v", c, err)
+	inVirtualTime(t, func(t *testing.T) {
+		g, b := newWiredGroup(t, 3)
+		old := g.leader()
+		for _, c := range []fleet.Consistency{fleet.Default, fleet.Linearizable} {
+			if _, err := old.readIndex(testContext(t), c); err != nil {
+				t.Errorf("%s index of the leader: %v", c, err)
+			}
 		}
-	}
-	b.setCut(old.config.Address, true)
-	_ = old.stream.Close()
-	if _, err := old.readIndex(testContext(t), fleet.Linearizable); !errors.Is(err, fleet.ErrNotLeader) {
-		t.Errorf("linearizable index of a leader that was just cut off: %v, want %v", err, fleet.ErrNotLeader)
-	}
-	delete(g.stores, old.config.ID)
-	defer old.stop(t)
-	g.add("a")
-	if _, err := old.readIndex(testContext(t), fleet.Default); !errors.Is(err, fleet.ErrNotLeader) {
-		t.Errorf("default index of a leader that was replaced: %v, want %v", err, fleet.ErrNotLeader)
-	}
+		b.setCut(old.config.Address, true)
+		_ = old.stream.Close()
+		if _, err := old.readIndex(testContext(t), fleet.Linearizable); !errors.Is(err, fleet.ErrNotLeader) {
+			t.Errorf("linearizable index of a leader that was just cut off: %v, want %v", err, fleet.ErrNotLeader)
+		}
+		delete(g.stores, old.config.ID)
+		defer old.stop(t)
+		g.add("a")
+		if _, err := old.readIndex(testContext(t), fleet.Default); !errors.Is(err, fleet.ErrNotLeader) {
+			t.Errorf("default index of a leader that was replaced: %v, want %v", err, fleet.ErrNotLeader)
+		}
+	})
 }
 
 // Raft's VerifyLeader counts learners.
 func TestLearnersDoNotConfirmALeader(t *testing.T) {
-	g := newGroup(t, 2, fastElections)
-	g.dirs["c3"] = t.TempDir()
-	learner := g.start("c3")
-	leader, voter := g.leader(), g.follower()
-	if voter == learner {
-		for id, r := range g.stores {
-			if r != leader && id != "c3" {
-				voter = r
-			}
+	inVirtualTime(t, func(t *testing.T) {
+		g := newGroup(t, 2, nil)
+		leader, voter := g.leader(), g.follower()
+		g.dirs["c3"] = t.TempDir()
+		learner := g.start("c3")
+		if err := leader.raft.AddNonvoter("c3", raft.ServerAddress(g.addrs["c3"]), 0, 10*time.Second).Error(); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if err := leader.raft.AddNonvoter("c3", raft.ServerAddress(g.addrs["c3"]), 0, 10*time.Second).Error(); err != nil {
-		t.Fatal(err)
-	}
-	rev := g.add("a")
-	if _, err := learner.wait(testContext(t), rev-1); err != nil {
-		t.Fatal(err)
-	}
-	_ = voter.stream.Close()
-	if rev, err := leader.readIndex(testContext(t), fleet.Linearizable); !errors.Is(err, fleet.ErrNotLeader) {
-		t.Errorf("linearizable index with but a learner left: %d, %v; want %v", rev, err, fleet.ErrNotLeader)
-	}
+		rev := g.add("a")
+		if _, err := learner.wait(testContext(t), rev-1); err != nil {
+			t.Fatal(err)
+		}
+		_ = voter.stream.Close()
+		if rev, err := leader.readIndex(testContext(t), fleet.Linearizable); !errors.Is(err, fleet.ErrNotLeader) {
+			t.Errorf("linearizable index with but a learner left: %d, %v; want %v", rev, err, fleet.ErrNotLeader)
+		}
+	})
 }
 
 func TestAcknowledgementsCountFromWhenTheMessageWasSent(t *testing.T) {
@@ -137,53 +136,55 @@ func TestCallersShareRuns(t *testing.T) {
 }
 
 func TestReadersSeeWhatWasAcknowledgedWhileLeadersChange(t *testing.T) {
-	g, _ := newWiredGroup(t, 3)
-	var stores []*instance
-	for _, r := range g.stores {
-		stores = append(stores, r.instance)
-	}
-	var acked atomic.Uint64 // the highest revision acknowledged so far
-	ctx, stop := context.WithCancel(testContext(t))
-	var wg sync.WaitGroup
-	for c := range 6 {
-		wg.Go(func() {
-			for i := 0; ctx.Err() == nil; i++ {
-				name := fmt.Sprintf("n%d-%d", c, i)
-				rev, err := stores[i%3].propose(ctx, withID(addNode(name), "id-"+name))
-				for err == nil {
-					if last := acked.Load(); uint64(rev) <= last || acked.CompareAndSwap(last, uint64(rev)) {
-						break
+	inVirtualTime(t, func(t *testing.T) {
+		g, _ := newWiredGroup(t, 3)
+		var stores []*instance
+		for _, r := range g.stores {
+			stores = append(stores, r.instance)
+		}
+		var acked atomic.Uint64 // the highest revision acknowledged so far
+		ctx, stop := context.WithCancel(testContext(t))
+		var wg sync.WaitGroup
+		for c := range 6 {
+			wg.Go(func() {
+				for i := 0; ctx.Err() == nil; i++ {
+					name := fmt.Sprintf("n%d-%d", c, i)
+					rev, err := stores[i%3].propose(ctx, withID(addNode(name), "id-"+name))
+					for err == nil {
+						if last := acked.Load(); uint64(rev) <= last || acked.CompareAndSwap(last, uint64(rev)) {
+							break
+						}
 					}
 				}
-			}
-		})
-		wg.Go(func() {
-			for i := c; ctx.Err() == nil; i++ {
-				before := fleet.Revision(acked.Load())
-				state, err := stores[i%3].read(ctx, fleet.Linearizable)
-				if err == nil && state.Revision() < before {
-					t.Errorf("a linearizable read is at revision %d, begun after %d was acknowledged", state.Revision(), before)
+			})
+			wg.Go(func() {
+				for i := c; ctx.Err() == nil; i++ {
+					before := fleet.Revision(acked.Load())
+					state, err := stores[i%3].read(ctx, fleet.Linearizable)
+					if err == nil && state.Revision() < before {
+						t.Errorf("a linearizable read is at revision %d, begun after %d was acknowledged", state.Revision(), before)
+					}
 				}
-			}
-		})
-	}
-	for range 4 {
-		term, err := g.leader().leaderContext(testContext(t))
-		if err != nil {
-			t.Fatal(err)
+			})
 		}
-		seen := acked.Load()
-		for acked.Load() < seen+20 {
-			if _, err := stores[0].wait(testContext(t), stores[0].State().Revision()); err != nil {
+		for range 4 {
+			term, err := g.leader().leaderContext(testContext(t))
+			if err != nil {
 				t.Fatal(err)
 			}
+			seen := acked.Load()
+			for acked.Load() < seen+20 {
+				if _, err := stores[0].wait(testContext(t), stores[0].State().Revision()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := g.leader().transfer(testContext(t), ""); err == nil {
+				<-term.Done()
+			}
 		}
-		if err := g.leader().transfer(testContext(t), ""); err == nil {
-			<-term.Done()
-		}
-	}
-	stop()
-	wg.Wait()
+		stop()
+		wg.Wait()
+	})
 }
 
 func TestEarlierStatesAreKept(t *testing.T) {
@@ -251,14 +252,16 @@ func TestOldStatesAreForgotten(t *testing.T) {
 
 // Clients ask another controller after ErrUnavailable, but not after an error without a reason.
 func TestAControllerThatStopsWhileItAsksTheLeaderIsUnavailable(t *testing.T) {
-	g, _ := newWiredGroup(t, 3)
-	g.agree(g.add("a"))
-	follower := g.follower()
-	_, err := follower.withLeader(testContext(t), func(context.Context, leader) (fleet.Revision, error) {
-		g.stop(follower.config.ID)
-		return 0, context.Canceled
-	}, func(error) bool { return true })
-	if code := fleet.EncodeError(err).Code; code != "unavailable" {
-		t.Errorf("got %v with the code %s, want unavailable", err, code)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		g, _ := newWiredGroup(t, 3)
+		g.agree(g.add("a"))
+		follower := g.follower()
+		_, err := follower.withLeader(testContext(t), func(context.Context, leader) (fleet.Revision, error) {
+			g.stop(follower.config.ID)
+			return 0, context.Canceled
+		}, func(error) bool { return true })
+		if code := fleet.EncodeError(err).Code; code != "unavailable" {
+			t.Errorf("got %v with the code %s, want unavailable", err, code)
+		}
+	})
 }

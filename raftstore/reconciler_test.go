@@ -73,10 +73,11 @@ func (c *cluster) join(id string) {
 // propose proposes a command to any controller until it is in.
 func (c *cluster) propose(command fleet.Command) {
 	c.t.Helper()
-	entry := fleet.Entry{Command: command, ID: fmt.Sprintf("%p-%d", c, time.Now().UnixNano()), At: time.Now().UTC(), Author: "test"}
+	entry := fleet.Entry{Command: command, ID: "command" + rest(), At: time.Now().UTC(), Author: "test"}
 	var last error
 	for ctx := testContext(c.t); ctx.Err() == nil; {
 		for _, r := range c.stores {
+			time.Sleep(proposalPause)
 			if r.status().Last == 0 {
 				continue // it has not joined yet, and would wait for a leader in vain
 			}
@@ -191,23 +192,23 @@ func (c *cluster) anyFollower() string {
 func TestNewControllersJoinByTheStateAlone(t *testing.T) {
 	t.Parallel()
 	for phrase, change := range map[string]func(*Config){
-		"by the log":     nil,
-		"by a snapshot":  smallLog,
-		"on fast clocks": fastElections,
+		"by the log":    nil,
+		"by a snapshot": smallLog,
 	} {
 		t.Run(phrase, func(t *testing.T) {
-			t.Parallel()
-			c := newCluster(t, 1, change)
-			for i := range 100 {
-				c.add(fmt.Sprintf("a%d", i))
-			}
-			c.join("c2")
-			c.join("c3")
-			c.has("c1 c2 c3")
-			c.agree(c.add("b"))
-			c.until("the leader sees all of them", func() bool {
-				l := c.leads()
-				return l != nil && !slices.ContainsFunc(l.members(), func(m Member) bool { return !m.Alive || m.Lag > 0 || m.Status.ID != m.ID })
+			inVirtualTime(t, func(t *testing.T) {
+				c := newCluster(t, 1, change)
+				for i := range 100 {
+					c.add(fmt.Sprintf("a%d", i))
+				}
+				c.join("c2")
+				c.join("c3")
+				c.has("c1 c2 c3")
+				c.agree(c.add("b"))
+				c.until("the leader sees all of them", func() bool {
+					l := c.leads()
+					return l != nil && !slices.ContainsFunc(l.members(), func(m Member) bool { return !m.Alive || m.Lag > 0 || m.Status.ID != m.ID })
+				})
 			})
 		})
 	}
@@ -227,62 +228,65 @@ func (p pausingPeer) Status(ctx context.Context, address string) (Status, error)
 // Raft may stop replicating to a follower before that knows of its removal. The next test has this case; here the
 // reconciler is paused until the follower knows.
 func TestRemovedFollowerLeavesTheOthersAlone(t *testing.T) {
-	var pausing, paused atomic.Bool
-	resumed, resume := context.WithCancel(t.Context())
-	defer resume()
-	c := newCluster(t, 3, func(config *Config) {
-		fastElections(config)
-		config.Peer = pausingPeer{config.Peer, func() {
-			if pausing.Load() {
-				paused.Store(true)
-				<-resumed.Done()
-			}
-		}}
-	})
-	id := c.anyFollower()
-	gone := c.stores[id]
-	pausing.Store(true)
-	c.until("the reconciler is paused", paused.Load)
-	c.propose(fleet.RemoveController{ID: id})
-	c.agree(c.add("after-the-removal"))
-	resume()
-	c.settled()
-	delete(c.stores, id)
-	t.Cleanup(func() { gone.stop(t) })
-	c.until("it knows", func() bool { return gone.status().Removed })
-	term := gone.status().Term
-	c.agree(c.add("a"))
-	if st := gone.status(); st.Role == "leader" || st.Term != term {
-		t.Errorf("removed controller: %+v, want one that does not lead, in term %d", st, term)
-	}
-	for _, r := range c.stores {
-		if r.status().Removed {
-			t.Errorf("controller %s believes to be removed", r.config.ID)
+	inVirtualTime(t, func(t *testing.T) {
+		var pausing, paused atomic.Bool
+		resumed, resume := context.WithCancel(t.Context())
+		defer resume()
+		c := newCluster(t, 3, func(config *Config) {
+			config.Peer = pausingPeer{config.Peer, func() {
+				if pausing.Load() {
+					paused.Store(true)
+					<-resumed.Done()
+				}
+			}}
+		})
+		id := c.anyFollower()
+		gone := c.stores[id]
+		pausing.Store(true)
+		c.until("the reconciler is paused", paused.Load)
+		c.propose(fleet.RemoveController{ID: id})
+		c.agree(c.add("after-the-removal"))
+		resume()
+		c.settled()
+		delete(c.stores, id)
+		t.Cleanup(func() { gone.stop(t) })
+		c.until("it knows", func() bool { return gone.status().Removed })
+		term := gone.status().Term
+		c.agree(c.add("a"))
+		if st := gone.status(); st.Role == "leader" || st.Term != term {
+			t.Errorf("removed controller: %+v, want one that does not lead, in term %d", st, term)
 		}
-	}
+		for _, r := range c.stores {
+			if r.status().Removed {
+				t.Errorf("controller %s believes to be removed", r.config.ID)
+			}
+		}
+	})
 }
 
 func TestControllerRemovedWhileItWasAwayLeavesTheOthersAlone(t *testing.T) {
-	c := newCluster(t, 3, fastElections)
-	c.agree(c.add("first")) // so each knows that it is a voter: only voters stand for election
-	id := c.anyFollower()
-	c.kill(id)
-	c.propose(fleet.RemoveController{ID: id})
-	c.settled()
-	// Raft goes on for a while to try and send it what it misses, its removal included. It shall never hear of it,
-	// so it comes back on another host. On its own host, the kernel may give it the same port again.
-	c.addrs[id] = c.a.host(4).String() + ":0"
-	gone := c.revive(id)
-	delete(c.stores, id)
-	t.Cleanup(func() { gone.stop(t) })
-	term := gone.status().Term
-	for range 3 { // it stands for election, in vain, again and again
-		c.until("it asks for votes", func() bool { return gone.status().Role == "candidate" })
-		c.agree(c.add(fmt.Sprintf("a%d", gone.status().Last) + rest()))
-	}
-	if st := gone.status(); st.Term != term {
-		t.Errorf("it has come from term %d to %d", term, st.Term)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.agree(c.add("first")) // so each knows that it is a voter: only voters stand for election
+		id := c.anyFollower()
+		c.kill(id)
+		c.propose(fleet.RemoveController{ID: id})
+		c.settled()
+		// Raft goes on for a while to try and send it what it misses, its removal included. It shall never hear of it,
+		// so it comes back on another host.
+		c.addrs[id] = addressOf(4)
+		gone := c.revive(id)
+		delete(c.stores, id)
+		t.Cleanup(func() { gone.stop(t) })
+		term := gone.status().Term
+		for range 3 { // it stands for election, in vain, again and again
+			c.until("it asks for votes", func() bool { return gone.status().Role == "candidate" })
+			c.agree(c.add(fmt.Sprintf("a%d", gone.status().Last) + rest()))
+		}
+		if st := gone.status(); st.Term != term {
+			t.Errorf("it has come from term %d to %d", term, st.Term)
+		}
+	})
 }
 
 var names atomic.Uint64
@@ -291,119 +295,122 @@ var names atomic.Uint64
 func rest() string { return fmt.Sprintf("-%d", names.Add(1)) }
 
 func TestRemovedLeaderHandsOver(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
-	id := c.leader().config.ID
-	gone := c.stores[id]
-	c.propose(fleet.RemoveController{ID: id})
-	delete(c.stores, id)
-	t.Cleanup(func() { gone.stop(t) })
-	c.settled()
-	c.agree(c.add("a"))
-	c.until("it knows", func() bool { return gone.status().Removed })
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		id := c.leader().config.ID
+		gone := c.stores[id]
+		c.propose(fleet.RemoveController{ID: id})
+		delete(c.stores, id)
+		t.Cleanup(func() { gone.stop(t) })
+		c.settled()
+		c.agree(c.add("a"))
+		c.until("it knows", func() bool { return gone.status().Removed })
+	})
 }
 
 func TestDeadVoterLosesItsVoteUntilItIsBack(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 4, nil)
-	id := c.anyFollower()
-	c.kill(id)
-	c.has(strings.ReplaceAll("c1 c2 c3 c4", id, id+"?"))
-	c.add("a")
-	c.revive(id)
-	c.has("c1 c2 c3 c4")
-	c.agree(c.add("b"))
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		id := c.anyFollower()
+		c.kill(id)
+		c.has(strings.ReplaceAll("c1 c2 c3 c4", id, id+"?"))
+		c.add("a")
+		c.revive(id)
+		c.has("c1 c2 c3 c4")
+		c.agree(c.add("b"))
+	})
 }
 
 func TestChangesOfTheControllersOutliveTheLeader(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
-	for i := range 3 {
-		c.join(fmt.Sprintf("c%d", 4+2*i))
-		id := c.leader().config.ID
-		c.kill(id)
-		c.join(fmt.Sprintf("c%d", 5+2*i))
-		c.add("a" + rest())
-		c.revive(id)
-		c.settled()
-		c.propose(fleet.RemoveController{ID: fmt.Sprintf("c%d", 4+2*i)})
-		gone := c.stores[fmt.Sprintf("c%d", 4+2*i)]
-		delete(c.stores, gone.config.ID)
-		c.settled()
-		gone.stop(t)
-		c.agree(c.add("b" + rest()))
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		for i := range 3 {
+			c.join(fmt.Sprintf("c%d", 4+2*i))
+			id := c.leader().config.ID
+			c.kill(id)
+			c.join(fmt.Sprintf("c%d", 5+2*i))
+			c.add("a" + rest())
+			c.revive(id)
+			c.settled()
+			c.propose(fleet.RemoveController{ID: fmt.Sprintf("c%d", 4+2*i)})
+			gone := c.stores[fmt.Sprintf("c%d", 4+2*i)]
+			delete(c.stores, gone.config.ID)
+			c.settled()
+			gone.stop(t)
+			c.agree(c.add("b" + rest()))
+		}
+	})
 }
 
 func TestTransfer(t *testing.T) {
-	// Raft gives a transfer one election timeout, and the default is too short for a loaded machine.
-	const timeout = 2 * time.Second
-	c := newCluster(t, 3, func(config *Config) {
-		config.HeartbeatTimeout, config.ElectionTimeout, config.LeaseTimeout = timeout, timeout, timeout
-	})
-	c.join("c4")
-	c.settled()
-	old := c.leader()
-	to := c.anyFollower()
-	c.until("the leader sees the other", func() bool {
-		return slices.ContainsFunc(old.members(), func(m Member) bool { return m.ID == to && m.Alive })
-	})
-	if err := old.transfer(testContext(t), to); err != nil {
-		t.Fatalf("transfer to %s: %v", to, err)
-	}
-	if got := c.leader().config.ID; got != to {
-		t.Errorf("%s leads, want %s", got, to)
-	}
-	if err := old.transfer(testContext(t), ""); !errors.Is(err, fleet.ErrNotLeader) {
-		t.Errorf("transfer by a follower: %v, want %v", err, fleet.ErrNotLeader)
-	}
-	leader := c.leader()
-	c.kill(old.config.ID)
-	c.until("the leader misses it and sees the others", func() bool {
-		return !slices.ContainsFunc(leader.members(), func(m Member) bool { return m.Alive == (m.ID == old.config.ID) })
-	})
-	for to, want := range map[string]string{
-		"c9":             "there is no such controller; ",
-		old.config.ID:    "; ",
-		leader.config.ID: "it leads already; ",
-	} {
-		if err := leader.transfer(testContext(t), to); !errors.Is(err, fleet.ErrInvalid) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "could") {
-			t.Errorf("transfer to %s: %v, want %v: %s who could", to, err, fleet.ErrInvalid, want)
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.join("c4")
+		c.settled()
+		old := c.leader()
+		to := c.anyFollower()
+		c.until("the leader sees the other", func() bool {
+			return slices.ContainsFunc(old.members(), func(m Member) bool { return m.ID == to && m.Alive })
+		})
+		if err := old.transfer(testContext(t), to); err != nil {
+			t.Fatalf("transfer to %s: %v", to, err)
 		}
-	}
-	if err := leader.transfer(testContext(t), ""); err != nil {
-		t.Errorf("transfer to any: %v", err)
-	}
+		if got := c.leader().config.ID; got != to {
+			t.Errorf("%s leads, want %s", got, to)
+		}
+		if err := old.transfer(testContext(t), ""); !errors.Is(err, fleet.ErrNotLeader) {
+			t.Errorf("transfer by a follower: %v, want %v", err, fleet.ErrNotLeader)
+		}
+		leader := c.leader()
+		c.kill(old.config.ID)
+		c.until("the leader misses it and sees the others", func() bool {
+			return !slices.ContainsFunc(leader.members(), func(m Member) bool { return m.Alive == (m.ID == old.config.ID) })
+		})
+		for to, want := range map[string]string{
+			"c9":             "there is no such controller; ",
+			old.config.ID:    "; ",
+			leader.config.ID: "it leads already; ",
+		} {
+			if err := leader.transfer(testContext(t), to); !errors.Is(err, fleet.ErrInvalid) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "could") {
+				t.Errorf("transfer to %s: %v, want %v: %s who could", to, err, fleet.ErrInvalid, want)
+			}
+		}
+		if err := leader.transfer(testContext(t), ""); err != nil {
+			t.Errorf("transfer to any: %v", err)
+		}
+	})
 }
 
 func TestLeaderWithAFullDiskIsReplaced(t *testing.T) {
-	var full atomic.Value
-	full.Store("")
-	g := newGroup(t, 3, func(c *Config) {
-		id := c.ID
-		c.wrapDisk = func(d disk) disk {
-			return &faultyDisk{disk: d, fault: func() error {
-				if full.Load() == id {
-					return syscall.ENOSPC
-				}
-				return nil
-			}}
+	inVirtualTime(t, func(t *testing.T) {
+		var full atomic.Value
+		full.Store("")
+		g := newGroup(t, 3, func(c *Config) {
+			id := c.ID
+			c.wrapDisk = func(d disk) disk {
+				return &faultyDisk{disk: d, fault: func() error {
+					if full.Load() == id {
+						return syscall.ENOSPC
+					}
+					return nil
+				}}
+			}
+		})
+		g.agree(g.add("a"))
+		old := g.leader()
+		full.Store(old.config.ID)
+		if _, err := old.propose(testContext(t), addNode("b")); !errors.Is(err, fleet.ErrUncertain) {
+			t.Errorf("propose to a leader whose disk is full: %v, want %v", err, fleet.ErrUncertain)
 		}
+		delete(g.stores, old.config.ID)
+		g.agree(g.add("c"))
+		if err := awaitRun(t, old); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "free space") {
+			t.Errorf("Run of the leader with a full disk: %v, want %v and what to do", err, syscall.ENOSPC)
+		}
+		full.Store("")
+		g.start(old.config.ID)
+		g.agree(g.add("d"))
 	})
-	g.agree(g.add("a"))
-	old := g.leader()
-	full.Store(old.config.ID)
-	if _, err := old.propose(testContext(t), addNode("b")); !errors.Is(err, fleet.ErrUncertain) {
-		t.Errorf("propose to a leader whose disk is full: %v, want %v", err, fleet.ErrUncertain)
-	}
-	delete(g.stores, old.config.ID)
-	g.agree(g.add("c"))
-	if err := awaitRun(t, old); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "free space") {
-		t.Errorf("Run of the leader with a full disk: %v, want %v and what to do", err, syscall.ENOSPC)
-	}
-	full.Store("")
-	g.start(old.config.ID)
-	g.agree(g.add("d"))
 }
 
 func TestWatchdogDetectsStalledReplication(t *testing.T) {
@@ -521,7 +528,7 @@ func (s *stuckListener) Accept() (net.Conn, error) {
 }
 
 func (c *stuckConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
+	n, err := c.Conn.Read(b[:min(len(b), 16<<10)])       // virtualnet waits until it can fill a much larger buffer
 	if n > 4096 && c.stick.CompareAndSwap(true, false) { // more than a TLS handshake of a new connection has
 		<-c.closed
 		return 0, io.ErrClosedPipe
@@ -535,27 +542,29 @@ func (c *stuckConn) Close() error {
 }
 
 func TestStuckFollowerIsReconnected(t *testing.T) {
-	said := &lines{}
-	c := newCluster(t, 3, func(config *Config) {
-		config.StuckAfter = 300 * time.Millisecond
-		config.Logger = slog.New(slog.NewTextHandler(said, nil))
+	inVirtualTime(t, func(t *testing.T) {
+		said := &lines{}
+		c := newCluster(t, 3, func(config *Config) {
+			config.StuckAfter = 300 * time.Millisecond
+			config.Logger = slog.New(slog.NewTextHandler(said, nil))
+		})
+		c.agree(c.add("a"))
+		id := c.anyFollower()
+		inner := c.stores[id].stream.listener.(handshaker)
+		inner.Listener.(*stuckListener).stick.Store(true)
+		large := fleet.Node{Name: "b"}
+		large.Resources = map[string]fleet.Resource{"r": fleet.Resource(`"` + strings.Repeat("x", 48<<10) + `"`)}
+		entry := addNode("b")
+		entry.Command = fleet.Put(large)
+		rev, err := c.leader().propose(testContext(t), entry)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.agree(rev)
+		if want := "replication stalled"; !said.has(want, "controller="+id) {
+			t.Errorf("the log does not say that controller %s %s:\n%s", id, want, said)
+		}
 	})
-	c.agree(c.add("a"))
-	id := c.anyFollower()
-	inner := c.stores[id].stream.listener.(handshaker)
-	inner.Listener.(*stuckListener).stick.Store(true)
-	large := fleet.Node{Name: "b"}
-	large.Resources = map[string]fleet.Resource{"r": fleet.Resource(`"` + strings.Repeat("x", 48<<10) + `"`)}
-	entry := addNode("b")
-	entry.Command = fleet.Put(large)
-	rev, err := c.leader().propose(testContext(t), entry)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.agree(rev)
-	if want := "replication stalled"; !said.has(want, "controller="+id) {
-		t.Errorf("the log does not say that controller %s %s:\n%s", id, want, said)
-	}
 }
 
 // lines collects a log.

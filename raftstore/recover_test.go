@@ -48,54 +48,56 @@ func TestOneSurvivorGoesOnAloneAndIsJoined(t *testing.T) {
 	t.Parallel()
 	for phrase, change := range map[string]func(*Config){"with a log": nil, "with a snapshot": smallLog} {
 		t.Run(phrase, func(t *testing.T) {
-			t.Parallel()
-			c, id, before := survivor(t, change)
-			found, err := Inspect(c.dirs[id], id)
-			if err != nil || len(found.Voters) != 3 || found.Revision > before.Revision() || found.Term == 0 {
-				t.Errorf("before: %+v, %v", found, err)
-			}
-			sum, err := c.recoverIn(c.dirs[id], id, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(sum.Voters) != 1 || sum.Voters[0] != id || sum.Revision <= before.Revision() || sum.Term <= found.Term {
-				t.Errorf("recovered: %+v, was %+v", sum, found)
-			}
-			cluster, _ := sum.State.Cluster()
-			if len(cluster.Controllers) != 1 || cluster.Controllers[0].ID != id {
-				t.Errorf("the state lists the controllers %+v, want %s alone", cluster.Controllers, id)
-			}
-			for n := range before.Nodes() {
-				if got, ok := sum.State.Node(n.Name); !ok || got.Revision != n.Revision {
-					t.Errorf("node %s of revision %d: found %t, of revision %d", n.Name, n.Revision, ok, got.Revision)
+			inVirtualTime(t, func(t *testing.T) {
+				c, id, before := survivor(t, change)
+				found, err := Inspect(c.dirs[id], id)
+				if err != nil || len(found.Voters) != 3 || found.Revision > before.Revision() || found.Term == 0 {
+					t.Errorf("before: %+v, %v", found, err)
 				}
-			}
-			c.revive(id)
-			if rev := c.add("c"); rev <= sum.Revision {
-				t.Errorf("a new change has revision %d, recovered at %d", rev, sum.Revision)
-			}
-			c.join("c8")
-			c.join("c9")
-			c.settled()
-			c.agree(c.add("d"))
-			c.kill(id) // the new ones hold everything
-			c.agree(c.add("e"))
-			c.revive(id)
-			c.agree(c.add("f"))
+				sum, err := c.recoverIn(c.dirs[id], id, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if len(sum.Voters) != 1 || sum.Voters[0] != id || sum.Revision <= before.Revision() || sum.Term <= found.Term {
+					t.Errorf("recovered: %+v, was %+v", sum, found)
+				}
+				cluster, _ := sum.State.Cluster()
+				if len(cluster.Controllers) != 1 || cluster.Controllers[0].ID != id {
+					t.Errorf("the state lists the controllers %+v, want %s alone", cluster.Controllers, id)
+				}
+				for n := range before.Nodes() {
+					if got, ok := sum.State.Node(n.Name); !ok || got.Revision != n.Revision {
+						t.Errorf("node %s of revision %d: found %t, of revision %d", n.Name, n.Revision, ok, got.Revision)
+					}
+				}
+				c.revive(id)
+				if rev := c.add("c"); rev <= sum.Revision {
+					t.Errorf("a new change has revision %d, recovered at %d", rev, sum.Revision)
+				}
+				c.join("c8")
+				c.join("c9")
+				c.settled()
+				c.agree(c.add("d"))
+				c.kill(id) // the new ones hold everything
+				c.agree(c.add("e"))
+				c.revive(id)
+				c.agree(c.add("f"))
+			})
 		})
 	}
 }
 
 func TestSurvivorKeepsEntriesOfUnknownOutcome(t *testing.T) {
-	t.Parallel()
-	c, id, _ := survivor(t, nil)
-	sum, err := c.recoverIn(c.dirs[id], id, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, ok := sum.State.Node("uncommitted"); !ok {
-		t.Error("an entry in the log was dropped")
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c, id, _ := survivor(t, nil)
+		sum, err := c.recoverIn(c.dirs[id], id, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := sum.State.Node("uncommitted"); !ok {
+			t.Error("an entry in the log was dropped")
+		}
+	})
 }
 
 // copyDir copies the files of a store.
@@ -111,46 +113,47 @@ func copyDir(t *testing.T, from string) string {
 // TestRecoveryIsAllOrNothing takes a picture of the directory before and after each write of a recovery, and one with
 // the snapshot half written: a store opened on any of them must be what it was, or recovered.
 func TestRecoveryIsAllOrNothing(t *testing.T) {
-	t.Parallel()
-	c, id, before := survivor(t, smallLog)
-	dir := c.dirs[id]
-	pictures := []string{}
-	take := func() error {
-		pictures = append(pictures, copyDir(t, dir))
-		return nil
-	}
-	sum, err := c.recoverIn(dir, id, func(d disk) disk { return &faultyDisk{disk: d, fault: take} })
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = take()
-	pictures = append(pictures, halfWritten(t, pictures[0], dir))
-	old, recovered := 0, 0
-	for i, picture := range pictures {
-		found, err := Inspect(picture, id)
+	inVirtualTime(t, func(t *testing.T) {
+		c, id, before := survivor(t, smallLog)
+		dir := c.dirs[id]
+		pictures := []string{}
+		take := func() error {
+			pictures = append(pictures, copyDir(t, dir))
+			return nil
+		}
+		sum, err := c.recoverIn(dir, id, func(d disk) disk { return &faultyDisk{disk: d, fault: take} })
 		if err != nil {
-			t.Fatalf("picture %d: %v", i, err)
+			t.Fatal(err)
 		}
-		switch {
-		case len(found.Voters) == 3 && found.Revision <= before.Revision():
-			old++
-		case len(found.Voters) == 1 && found.State.Hash() == sum.State.Hash():
-			recovered++
-		default:
-			t.Errorf("picture %d: voters %q at revision %d, neither before nor after", i, found.Voters, found.Revision)
+		_ = take()
+		pictures = append(pictures, halfWritten(t, pictures[0], dir))
+		old, recovered := 0, 0
+		for i, picture := range pictures {
+			found, err := Inspect(picture, id)
+			if err != nil {
+				t.Fatalf("picture %d: %v", i, err)
+			}
+			switch {
+			case len(found.Voters) == 3 && found.Revision <= before.Revision():
+				old++
+			case len(found.Voters) == 1 && found.State.Hash() == sum.State.Hash():
+				recovered++
+			default:
+				t.Errorf("picture %d: voters %q at revision %d, neither before nor after", i, found.Voters, found.Revision)
+			}
+			// Whatever it is, the recovery can be done, or done again.
+			again, err := c.recoverIn(picture, id, nil)
+			if err != nil || len(again.Voters) != 1 || again.State.CountNodes() != sum.State.CountNodes() {
+				t.Errorf("picture %d, recovered again: %+v, %v", i, again, err)
+			}
+			s := openAlone(t, c, picture, id)
+			mustAdd(t, s.instance, "z", 2)
+			s.stop(t)
 		}
-		// Whatever it is, the recovery can be done, or done again.
-		again, err := c.recoverIn(picture, id, nil)
-		if err != nil || len(again.Voters) != 1 || again.State.CountNodes() != sum.State.CountNodes() {
-			t.Errorf("picture %d, recovered again: %+v, %v", i, again, err)
+		if old < 2 || recovered < 2 {
+			t.Errorf("of %d pictures %d were from before and %d from after, want some of each", len(pictures), old, recovered)
 		}
-		s := openAlone(t, c, picture, id)
-		mustAdd(t, s.instance, "z", 2)
-		s.stop(t)
-	}
-	if old < 2 || recovered < 2 {
-		t.Errorf("of %d pictures %d were from before and %d from after, want some of each", len(pictures), old, recovered)
-	}
+	})
 }
 
 // halfWritten returns a copy of old with a snapshot from recovered under the name of one that is being written.
@@ -176,11 +179,11 @@ func halfWritten(t *testing.T, old, recovered string) string {
 // openAlone opens a recovered store and waits until it leads.
 func openAlone(t *testing.T, c *cluster, dir, id string) *running {
 	t.Helper()
-	stream, err := newTestStream(c.a, c.addrs[id])
+	stream, err := newVirtualStream(c.a, c.wires, c.addrs[id])
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := openInstance(fast(Config{Dir: dir, ID: id, Address: c.addrs[id]}).withDefaults(), newStates(), stream)
+	s, err := openInstance(Config{Dir: dir, ID: id, Address: c.addrs[id]}.withDefaults(), newStates(), stream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,20 +195,21 @@ func openAlone(t *testing.T, c *cluster, dir, id string) *running {
 }
 
 func TestRecoveryOnAFullDiskChangesNothing(t *testing.T) {
-	t.Parallel()
-	c, id, _ := survivor(t, nil)
-	before, err := Inspect(c.dirs[id], id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	full := func(d disk) disk { return &faultyDisk{disk: d, fault: func() error { return syscall.ENOSPC }} }
-	if _, err := c.recoverIn(c.dirs[id], id, full); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("Recover: %v, want %v", err, syscall.ENOSPC)
-	}
-	after, err := Inspect(c.dirs[id], id)
-	if err != nil || after.State.Hash() != before.State.Hash() || len(after.Voters) != 3 {
-		t.Errorf("after: %+v, %v; before: %+v", after, err, before)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c, id, _ := survivor(t, nil)
+		before, err := Inspect(c.dirs[id], id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		full := func(d disk) disk { return &faultyDisk{disk: d, fault: func() error { return syscall.ENOSPC }} }
+		if _, err := c.recoverIn(c.dirs[id], id, full); !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("Recover: %v, want %v", err, syscall.ENOSPC)
+		}
+		after, err := Inspect(c.dirs[id], id)
+		if err != nil || after.State.Hash() != before.State.Hash() || len(after.Voters) != 3 {
+			t.Errorf("after: %+v, %v; before: %+v", after, err, before)
+		}
+	})
 }
 
 func TestOfflineToolsSayWhyNot(t *testing.T) {
@@ -291,70 +295,66 @@ func TestInspectChangesNothing(t *testing.T) {
 }
 
 func TestSeededStoreGoesOnFromTheState(t *testing.T) {
-	t.Parallel()
-	origin := newCluster(t, 2, nil)
-	origin.agree(origin.add("a"))
-	state := origin.leader().State()
-	seeded := &cluster{network: newPeerNetwork()}
-	seeded.group = &group{t: t, a: origin.a, stores: map[string]*running{}, dirs: map[string]string{}, addrs: map[string]string{}}
-	seeded.change = func(c *Config) {
-		origin.change(c)
-		c.Peer = seeded.network.peer(c.Address)
-	}
-	t.Cleanup(func() {
-		for _, r := range seeded.stores {
-			r.stop(t)
+	inVirtualTime(t, func(t *testing.T) {
+		origin := newCluster(t, 2, nil)
+		origin.agree(origin.add("a"))
+		state := origin.leader().State()
+		seeded := &cluster{network: newPeerNetwork()}
+		seeded.group = newEmptyGroup(t, origin.a, origin.wires, func(c *Config) {
+			origin.change(c)
+			c.Peer = seeded.network.peer(c.Address)
+		})
+		origin.kill("c2")
+		seeded.dirs["c2"], seeded.addrs["c2"] = filepath.Join(t.TempDir(), "new", "raft"), origin.addrs["c2"]
+		if err := Seed(seeded.dirs["c2"], state, "c2", origin.addrs["c2"]); err != nil {
+			t.Fatal(err)
+		}
+		has, err := hasState(seeded.dirs["c2"])
+		if !has || err != nil {
+			t.Errorf("HasState = %t, %v, want true", has, err)
+		}
+		seeded.launch("c2")
+		if rev := seeded.add("b"); rev <= state.Revision() {
+			t.Errorf("a new change has revision %d, seeded at %d", rev, state.Revision())
+		}
+		seeded.join("c3")
+		seeded.join("c4")
+		seeded.settled()
+		seeded.agree(seeded.add("c"))
+		if _, ok := seeded.stores["c4"].State().Node("a"); !ok {
+			t.Error("a node of the seed is missing")
+		}
+		if members := seeded.leader().members(); len(members) != 3 {
+			t.Errorf("members %s, want c2 c3 c4", spell(members))
 		}
 	})
-	origin.kill("c2")
-	seeded.dirs["c2"], seeded.addrs["c2"] = filepath.Join(t.TempDir(), "new", "raft"), origin.addrs["c2"]
-	if err := Seed(seeded.dirs["c2"], state, "c2", origin.addrs["c2"]); err != nil {
-		t.Fatal(err)
-	}
-	has, err := hasState(seeded.dirs["c2"])
-	if !has || err != nil {
-		t.Errorf("HasState = %t, %v, want true", has, err)
-	}
-	seeded.launch("c2")
-	if rev := seeded.add("b"); rev <= state.Revision() {
-		t.Errorf("a new change has revision %d, seeded at %d", rev, state.Revision())
-	}
-	seeded.join("c3")
-	seeded.join("c4")
-	seeded.settled()
-	seeded.agree(seeded.add("c"))
-	if _, ok := seeded.stores["c4"].State().Node("a"); !ok {
-		t.Error("a node of the seed is missing")
-	}
-	if members := seeded.leader().members(); len(members) != 3 {
-		t.Errorf("members %s, want c2 c3 c4", spell(members))
-	}
 }
 
 func TestRecoveredEntriesCannotBeMistakenForLostOnes(t *testing.T) {
-	t.Parallel()
-	c, id, _ := survivor(t, nil)
-	before, err := Inspect(c.dirs[id], id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.recoverIn(c.dirs[id], id, nil); err != nil {
-		t.Fatal(err)
-	}
-	bolt, err := openBolt(filepath.Join(c.dirs[id], logFile), true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer bolt.Close()
-	last, err := bolt.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var l raft.Log
-	if err := bolt.GetLog(last, &l); err != nil {
-		t.Fatal(err)
-	}
-	if last <= before.Last || l.Term < before.Term+minTermGap {
-		t.Errorf("the log ends at entry %d of term %d; it ended at %d in term %d", last, l.Term, before.Last, before.Term)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c, id, _ := survivor(t, nil)
+		before, err := Inspect(c.dirs[id], id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.recoverIn(c.dirs[id], id, nil); err != nil {
+			t.Fatal(err)
+		}
+		bolt, err := openBolt(filepath.Join(c.dirs[id], logFile), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer bolt.Close()
+		last, err := bolt.LastIndex()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var l raft.Log
+		if err := bolt.GetLog(last, &l); err != nil {
+			t.Fatal(err)
+		}
+		if last <= before.Last || l.Term < before.Term+minTermGap {
+			t.Errorf("the log ends at entry %d of term %d; it ended at %d in term %d", last, l.Term, before.Last, before.Term)
+		}
+	})
 }

@@ -18,22 +18,16 @@ type runningStore struct {
 	stop func()
 }
 
-// startStore opens the replica of c1 in dir, at a port that it keeps, and makes it the only voter if it is new.
+// startStore opens the replica of c1 in dir, and makes it the only voter if it is new.
 func startStore(t *testing.T, dir string, change func(*Config)) runningStore {
 	t.Helper()
 	a := testAuthority(t)
-	first, err := newTestStream(a, a.host(1).String()+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	address := first.Addr().String()
-	_ = first.Close()
-	c := fast(Config{Dir: dir, ID: "c1", Address: address})
+	c := fast(Config{Dir: dir, ID: "c1", Address: addressOf(1)})
 	if change != nil {
 		change(&c)
 	}
 	c.Stream = func() *Stream {
-		s, err := newTestStream(a, address)
+		s, err := newVirtualStream(a, idleNetwork(), c.Address)
 		if err != nil {
 			t.Error(err)
 		}
@@ -62,20 +56,15 @@ func startStore(t *testing.T, dir string, change func(*Config)) runningStore {
 	return runningStore{r, stop}
 }
 
-// mustAddNode proposes a node once the replica leads, and again if a slow disk is in the way.
+// mustAddNode proposes a node once the replica leads.
 func (r runningStore) mustAddNode(t *testing.T, name string) {
 	t.Helper()
-	for ctx := testContext(t); ; {
-		if _, err := r.Leading(ctx); err != nil {
-			t.Fatalf("%v; status: %+v", err, r.Status())
-		}
-		_, err := r.Propose(ctx, withID(addNode(name), name))
-		if err == nil {
-			return
-		}
-		if !errors.Is(err, errWriteTimeout) {
-			t.Fatalf("propose %s: %v", name, err)
-		}
+	ctx := testContext(t)
+	if _, err := r.Leading(ctx); err != nil {
+		t.Fatalf("%v; status: %+v", err, r.Status())
+	}
+	if _, err := r.Propose(ctx, withID(addNode(name), name)); err != nil {
+		t.Fatalf("propose %s: %v", name, err)
 	}
 }
 
@@ -107,56 +96,58 @@ func TestReplicaOutlivesFailedWrites(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []error{syscall.EIO, syscall.EROFS} {
 		t.Run(fault.Error(), func(t *testing.T) {
-			t.Parallel()
-			var broken atomic.Bool
-			r := startStore(t, t.TempDir(), func(c *Config) {
-				c.wrapDisk = func(d disk) disk {
-					return &faultyDisk{disk: d, fault: func() error {
-						if broken.Load() {
-							return fault
-						}
-						return nil
-					}}
+			inVirtualTime(t, func(t *testing.T) {
+				var broken atomic.Bool
+				r := startStore(t, t.TempDir(), func(c *Config) {
+					c.wrapDisk = func(d disk) disk {
+						return &faultyDisk{disk: d, fault: func() error {
+							if broken.Load() {
+								return fault
+							}
+							return nil
+						}}
+					}
+				})
+				r.mustAddNode(t, "n1")
+				broken.Store(true)
+				if _, err := r.Propose(testContext(t), addNode("n2")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, fault) {
+					t.Errorf("Propose: %v, want %v and %v", err, fleet.ErrUncertain, fault)
 				}
+				r.refuses(t, fault.Error())
+				r.wantNode(t, "n1")
+				broken.Store(false)
+				r.mustAddNode(t, "n3")
+				r.wantNode(t, "n1")
 			})
-			r.mustAddNode(t, "n1")
-			broken.Store(true)
-			if _, err := r.Propose(testContext(t), addNode("n2")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, fault) {
-				t.Errorf("Propose: %v, want %v and %v", err, fleet.ErrUncertain, fault)
-			}
-			r.refuses(t, fault.Error())
-			r.wantNode(t, "n1")
-			broken.Store(false)
-			r.mustAddNode(t, "n3")
-			r.wantNode(t, "n1")
 		})
 	}
 }
 
 func TestReplicaOutlivesAStalledWrite(t *testing.T) {
-	t.Parallel()
-	stall, release := make(chan struct{}), make(chan struct{})
-	r := startStore(t, t.TempDir(), func(c *Config) {
-		c.wrapDisk = func(d disk) disk {
-			return &faultyDisk{disk: d, fault: func() error {
-				select {
-				case <-stall:
-					<-release
-				default:
-				}
-				return nil
-			}}
+	inVirtualTime(t, func(t *testing.T) {
+		stall, release := make(chan struct{}), make(chan struct{})
+		r := startStore(t, t.TempDir(), func(c *Config) {
+			c.wrapDisk = func(d disk) disk {
+				return &faultyDisk{disk: d, fault: func() error {
+					select {
+					case <-stall:
+						<-release
+					default:
+					}
+					return nil
+				}}
+			}
+		})
+		r.mustAddNode(t, "n1")
+		close(stall)
+		if _, err := r.Propose(testContext(t), addNode("n2")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, errWriteTimeout) {
+			t.Errorf("Propose: %v, want %v and %v", err, fleet.ErrUncertain, errWriteTimeout)
 		}
+		r.refuses(t, "a write timed out")
+		r.wantNode(t, "n1")
+		close(release)
+		r.mustAddNode(t, "n3")
 	})
-	r.mustAddNode(t, "n1")
-	close(stall)
-	if _, err := r.Propose(testContext(t), addNode("n2")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, errWriteTimeout) {
-		t.Errorf("Propose: %v, want %v and %v", err, fleet.ErrUncertain, errWriteTimeout)
-	}
-	r.refuses(t, "a write timed out")
-	r.wantNode(t, "n1")
-	close(release)
-	r.mustAddNode(t, "n3")
 }
 
 func TestWaitFollowsChanges(t *testing.T) {

@@ -33,6 +33,8 @@ type Stream struct {
 	logger    *slog.Logger
 	limiter   *logLimiter
 
+	connect func(ctx context.Context, address string) (net.Conn, error) // tests replace the network
+
 	ctx      context.Context // ends with Close
 	cancel   context.CancelFunc
 	mu       sync.Mutex
@@ -50,10 +52,12 @@ func NewStream(listener net.Listener, advertise net.Addr, dialTLS *tls.Config, a
 	dialTLS = dialTLS.Clone()
 	dialTLS.NextProtos = []string{ALPN}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Stream{
+	s := &Stream{
 		listener: listener, advertise: advertise, dialTLS: dialTLS, authorize: authorize, logger: slog.New(slog.DiscardHandler), limiter: newLogLimiter(),
 		ctx: ctx, cancel: cancel, conns: map[*streamConn]bool{},
 	}
+	s.connect = s.connectTCP
+	return s
 }
 
 // Accept implements net.Listener. It closes connections that it refuses, and waits for the next.
@@ -102,9 +106,7 @@ func (s *Stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 func (s *Stream) dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
-	own, _ := netip.ParseAddrPort(s.advertise.String())
-	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: hostaddr.Source(own.Addr())}, Config: s.dialTLS}
-	c, err := d.DialContext(ctx, "tcp", string(address))
+	c, err := s.connect(ctx, string(address))
 	if err != nil {
 		return nil, err
 	}
@@ -117,6 +119,13 @@ func (s *Stream) dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 		_ = c.Close()
 	}
 	return conn, err
+}
+
+// connectTCP returns a *tls.Conn that has completed the handshake.
+func (s *Stream) connectTCP(ctx context.Context, address string) (net.Conn, error) {
+	own, _ := netip.ParseAddrPort(s.advertise.String())
+	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: hostaddr.Source(own.Addr())}, Config: s.dialTLS}
+	return d.DialContext(ctx, "tcp", address)
 }
 
 // Addr implements net.Listener: the address that other controllers use.

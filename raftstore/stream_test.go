@@ -35,7 +35,7 @@ func echo(s *Stream) {
 
 func TestStreamCarriesBytesBetweenControllersOnly(t *testing.T) {
 	ours, theirs := testAuthority(t), testAuthority(t)
-	server, err := newTestStream(ours, "")
+	server, err := newTestStream(ours)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func TestStreamDialRefusesOtherProtocols(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	s, err := newTestStream(a, "")
+	s, err := newTestStream(a)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestStreamDialGivesUpInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer mute.Close()
-	s, err := newTestStream(a, "")
+	s, err := newTestStream(a)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func TestStreamDialGivesUpInTime(t *testing.T) {
 
 func TestStreamCloseEndsConnections(t *testing.T) {
 	a := testAuthority(t)
-	server, err := newTestStream(a, "")
+	server, err := newTestStream(a)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestStreamCloseEndsConnections(t *testing.T) {
 		defer close(accepted)
 		echo(server)
 	}()
-	client, err := newTestStream(a, "")
+	client, err := newTestStream(a)
 	if err != nil {
 		t.Fatal(err)
 	}
