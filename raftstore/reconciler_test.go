@@ -556,11 +556,15 @@ func TestStuckFollowerIsReconnected(t *testing.T) {
 		large.Resources = map[string]fleet.Resource{"r": fleet.Resource(`"` + strings.Repeat("x", 48<<10) + `"`)}
 		entry := addNode("b")
 		entry.Command = fleet.Put(large)
-		rev, err := c.leader().propose(testContext(t), entry)
+		leader, start := c.leader(), time.Now()
+		rev, err := leader.propose(testContext(t), entry)
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.agree(rev)
+		if took, limit := time.Since(start), 2*leader.config.StuckAfter; took > limit {
+			t.Errorf("the follower caught up after %s, want at most %s: before a timeout or a new leader helps", took, limit)
+		}
 		if want := "replication stalled"; !said.has(want, "controller="+id) {
 			t.Errorf("the log does not say that controller %s %s:\n%s", id, want, said)
 		}
