@@ -281,7 +281,8 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 		case !drains || c.State.InMaintenance(n.Name):
 		case !waits && nodestate.IsUp(b, c.Now):
 			undrained = append(undrained, n.Name)
-		case waits && nodestate.MayHaveJobs(b) && b.IsSilent(c.Now) && b.PoweredOff.IsZero():
+		case waits && (nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b)) &&
+			b.IsSilent(c.Now) && b.PoweredOff.IsZero():
 			dead = append(dead, n.Name)
 		}
 		if switches && !hasBMC(n) && (n.BMC.Driver != fleet.BMCWakeOnLAN || plan.Stages[0] != fleet.StageStart) {

@@ -316,6 +316,10 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 			dies => -
 			slurm, dies => c1: shown as dead, so they need no drain*this switches them on
 			slurm, dies, at kernel => -
+			slurm, boots, at switched, dies => c1: shown as dead*their jobs may be lost*
+			set drain=wait, boots, at switched, dies => c1: shown as dead*their jobs may be lost*
+			set drain=wait, boots, at image, reports failure=timeout, dies => -
+			set drain=wait, boots, at network, dies => -
 			slurm, off => c1: somebody has switched them off*
 			set drain=wait bmc.template= => -
 			set drain=wait bmc.template= bmc.driver=wol, ask power=cycle => c1: no BMC address*
