@@ -192,7 +192,6 @@ func (d *disaster) lostOnes(t *testing.T) {
 	left, second, third, successor, further := d.heads[0], d.heads[1], d.heads[2], d.heads[3], d.heads[4]
 	successor.Kill()
 	now := []*head{left, further}
-	leader, _ := leaderOf(t, now...)
 	for i, c := range []struct {
 		old *head
 		why string
@@ -200,6 +199,7 @@ func (d *disaster) lostOnes(t *testing.T) {
 		{second, "another controller is called head2 now"},
 		{third, "controller head3 is not one of this cluster's, or not any more"},
 	} {
+		_, checkUndisturbed := watchLeader(t, now...)
 		if err := c.old.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -210,9 +210,7 @@ func (d *disaster) lostOnes(t *testing.T) {
 			t.Errorf("%s, which was lost, receives changes", c.old.Host.ID)
 		}
 		c.old.waitExit(t, "controller "+c.old.Host.ID+" was removed from cluster hall", "samara controller token")
-		if s := left.status(t); !s.Quorum || s.Leader != leader.Host.ID {
-			t.Errorf("%s led, and now %q does", leader.Host.ID, s.Leader)
-		}
+		checkUndisturbed()
 	}
 	successor.serve(t)
 	whole(t, left, successor, further)

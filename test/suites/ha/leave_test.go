@@ -179,7 +179,8 @@ func (o *turnover) impostor(t *testing.T) {
 	if err := lost.Start(); err != nil {
 		t.Fatal(err)
 	}
-	leader, _ = leaderOf(t, slices.DeleteFunc(slices.Clone(o.heads), func(h *head) bool { return h == successor })...)
+	running := slices.DeleteFunc(slices.Clone(o.heads), func(h *head) bool { return h == successor })
+	leader, checkUndisturbed := watchLeader(t, running...)
 	refusesVotes(t, lost, "another controller is called "+lost.Host.ID+" now", leader)
 	leader.samara(t, "node", "add", "i1")
 	if slices.Contains(lost.nodesOrNone(t), "i1") {
@@ -189,11 +190,38 @@ func (o *turnover) impostor(t *testing.T) {
 		t.Errorf("a change at the one that was lost: %v", s)
 	}
 	lost.waitExit(t, "controller "+lost.Host.ID+" was removed from cluster hall", "samara controller token")
-	if s := leader.status(t); s.Leader != leader.Host.ID || !s.Quorum {
-		t.Errorf("%s led, and now %q does", leader.Host.ID, s.Leader)
-	}
+	checkUndisturbed()
 	successor.serve(t)
 	whole(t, o.heads...)
+}
+
+// watchLeader returns which of two controllers leads, and a check that no other controller has deposed it since. If the
+// machine stalls for longer than the lease, the leader steps down by itself and logs that. Then either may lead next.
+func watchLeader(t *testing.T, heads ...*head) (leader *head, check func()) {
+	t.Helper()
+	expiredLeases := func() (n int) {
+		for _, h := range heads {
+			log, err := os.ReadFile(h.Log)
+			if err != nil {
+				t.Fatal(err)
+			}
+			n += strings.Count(string(log), "failed to contact quorum of nodes, stepping down")
+		}
+		return n
+	}
+	before := expiredLeases()
+	leader, _ = leaderOf(t, heads...)
+	return leader, func() {
+		t.Helper()
+		var s api.Status
+		eventually(t, "a quorum", func() (bool, string) {
+			s = leader.status(t)
+			return s.Quorum && s.Leader != "", fmt.Sprintf("quorum %t, leader %q", s.Quorum, s.Leader)
+		})
+		if s.Leader != leader.Host.ID && expiredLeases() == before {
+			t.Errorf("%s led, and now %q does, although no lease has expired", leader.Host.ID, s.Leader)
+		}
+	}
 }
 
 // refusesVotes waits until one of heads has refused a Raft connection from the host of a lost controller, and logged why.
