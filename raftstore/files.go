@@ -62,6 +62,9 @@ func openFiles(ctx context.Context, fail context.CancelCauseFunc, c Config, stat
 		if err != nil {
 			f.close()
 		}
+		if errors.Is(err, os.ErrPermission) {
+			err = fmt.Errorf("%w; check the owner, mode and attributes (lsattr) of that file and its directories", err)
+		}
 	}()
 	if f.lock, err = lockDir(c.Dir); err != nil {
 		return nil, err

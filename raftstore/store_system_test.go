@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -109,6 +110,22 @@ func TestReplicaStartsOnAReadOnlyDisk(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	r.mustAddNode(t, "n2")
+}
+
+func TestFilesOfAnotherUserSayWhatToCheck(t *testing.T) {
+	dir := t.TempDir()
+	startStore(t, dir, nil).stop()
+	failed := make(chan error)
+	go func() {
+		runtime.LockOSThread() // the thread ends with this goroutine, and with it the other user
+		const nobody = 65534
+		_, _ = unix.SetfsuidRetUid(nobody) // it reports no failure
+		_, err := openFiles(t.Context(), nil, Config{Dir: dir, ID: "c1"}.withDefaults(), newStates(), false)
+		failed <- err
+	}()
+	if err := <-failed; !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "; check the owner") {
+		t.Errorf("open as another user: %v, want %v and what to check", err, os.ErrPermission)
+	}
 }
 
 func TestReplicaDoesNotBeginAnewWhenItsDiskIsGone(t *testing.T) {
