@@ -212,17 +212,19 @@ func (q Quorum) Tolerates() int {
 }
 
 func noLeader(f Facts) []finding {
-	var silent []string
+	var silent, suspended []string
 	var q Quorum
-	suspended := false
 	for _, c := range f.Controllers {
 		q.Add(c.Voter, c.Alive, c.Suspended != "")
 		if !c.Alive {
 			silent = append(silent, c.ID)
 		}
-		suspended = suspended || c.ID == f.Self.ID && c.Suspended != ""
+		if c.Suspended != "" {
+			suspended = append(suspended, c.ID)
+		}
 	}
-	if f.Self.Leader != "" || suspended && silent == nil { // then diskUnwritable has the cause
+	isExplained := slices.Contains(suspended, f.Self.ID) && silent == nil // by diskUnwritable
+	if f.Self.Leader != "" || isExplained {
 		return nil
 	}
 	const still = ": nothing can be changed; known nodes still boot"
@@ -230,7 +232,7 @@ func noLeader(f Facts) []finding {
 		return report("", "no controller leads"+still,
 			"wait a few seconds for an election, and see the logs of the controllers").of(nil)
 	}
-	fix := "free space on the disks of the controllers that cannot write"
+	fix := "see the problem disk-unwritable of " + strings.Join(suspended, ", ") + ", which says what to mend"
 	if silent != nil {
 		fix = "start samara on " + strings.Join(silent, ", ") + "; only if a majority is lost for good: " +
 			"systemctl stop samara, then samara controller recover, on the one controller that is to go on"
