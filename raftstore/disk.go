@@ -95,10 +95,24 @@ func (t *timedDisk) write(f func() error) error {
 	case errors.Is(err, errCorrupt):
 		err = corrupt(t.path, err)
 	default:
-		err = fmt.Errorf("%s: %w; free space or replace the disk: acknowledged changes are safe", t.path, err)
+		err = fmt.Errorf("%s: %w; %s: acknowledged changes are safe", t.path, err, diskAdvice(err))
 	}
 	t.fail(err)
 	return err
+}
+
+// diskAdvice returns what to do about a file that could not be opened or written.
+func diskAdvice(err error) string {
+	switch {
+	case errors.Is(err, os.ErrPermission):
+		return "check the owner, mode and attributes (lsattr) of that file and its directories"
+	case errors.Is(err, unix.EROFS):
+		return "see dmesg for the reason, then remount its file system read-write"
+	case errors.Is(err, unix.EIO):
+		return "see dmesg for the reason, then repair or replace the disk"
+	}
+	// bbolt does not wrap the error of a file that cannot grow, so a full disk cannot be told from other faults.
+	return "free space, check the inodes (df -i) and quotas, or replace the disk"
 }
 
 // StoreLog implements raft.LogStore.
@@ -141,7 +155,10 @@ const (
 // nothing and is cheap.
 func checkSpace(dir string, need uint64) error {
 	var fs unix.Statfs_t
-	if err := unix.Statfs(dir, &fs); err != nil {
+	switch err := unix.Statfs(dir, &fs); {
+	case errors.Is(err, os.ErrPermission):
+		return fmt.Errorf("%s: %w; %s", dir, err, diskAdvice(err))
+	case err != nil:
 		return fmt.Errorf("%s: %w; is its disk mounted?", dir, err)
 	}
 	if fs.Flags&unix.ST_RDONLY != 0 {
@@ -171,7 +188,7 @@ func probe(dir string) error {
 		err = errors.Join(err, f.Sync(), f.Close(), os.Remove(path))
 	}
 	if err != nil {
-		return fmt.Errorf("%s cannot be written: %w; check its disk, its inodes (df -i %[1]s) and quotas", dir, err)
+		return fmt.Errorf("%s cannot be written: %w; %s", dir, err, diskAdvice(err))
 	}
 	return nil
 }

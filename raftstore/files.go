@@ -63,7 +63,7 @@ func openFiles(ctx context.Context, fail context.CancelCauseFunc, c Config, stat
 			f.close()
 		}
 		if errors.Is(err, os.ErrPermission) {
-			err = fmt.Errorf("%w; check the owner, mode and attributes (lsattr) of that file and its directories", err)
+			err = fmt.Errorf("%w; %s", err, diskAdvice(err))
 		}
 	}()
 	if f.lock, err = lockDir(c.Dir); err != nil {

@@ -115,16 +115,18 @@ func TestReplicaStartsOnAReadOnlyDisk(t *testing.T) {
 func TestFilesOfAnotherUserSayWhatToCheck(t *testing.T) {
 	dir := t.TempDir()
 	startStore(t, dir, nil).stop()
-	failed := make(chan error)
+	failures := make(chan map[string]error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with this goroutine, and with it the other user
 		const nobody = 65534
 		_, _ = unix.SetfsuidRetUid(nobody) // it reports no failure
 		_, err := openFiles(t.Context(), nil, Config{Dir: dir, ID: "c1"}.withDefaults(), newStates(), false)
-		failed <- err
+		failures <- map[string]error{"open": err, "probe": probe(dir)}
 	}()
-	if err := <-failed; !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "; check the owner") {
-		t.Errorf("open as another user: %v, want %v and what to check", err, os.ErrPermission)
+	for action, err := range <-failures {
+		if !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "; check the owner") {
+			t.Errorf("%s as another user: %v, want %v and what to check", action, err, os.ErrPermission)
+		}
 	}
 }
 

@@ -94,7 +94,12 @@ func (r runningStore) refuses(t *testing.T, reasons ...string) {
 
 func TestReplicaOutlivesFailedWrites(t *testing.T) {
 	t.Parallel()
-	for _, fault := range []error{syscall.EIO, syscall.EROFS} {
+	for fault, advice := range map[error]string{
+		syscall.EIO:    "repair or replace the disk",
+		syscall.EROFS:  "remount its file system",
+		syscall.EPERM:  "attributes (lsattr)",
+		syscall.EDQUOT: "quotas",
+	} {
 		t.Run(fault.Error(), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				var broken atomic.Bool
@@ -113,7 +118,7 @@ func TestReplicaOutlivesFailedWrites(t *testing.T) {
 				if _, err := r.Propose(testContext(t), addNode("n2")); !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, fault) {
 					t.Errorf("Propose: %v, want %v and %v", err, fleet.ErrUncertain, fault)
 				}
-				r.refuses(t, fault.Error())
+				r.refuses(t, fault.Error(), advice)
 				r.wantNode(t, "n1")
 				broken.Store(false)
 				r.mustAddNode(t, "n3")
