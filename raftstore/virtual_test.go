@@ -33,7 +33,7 @@ func inVirtualTime(t *testing.T, test func(*testing.T)) {
 func startNetwork(t *testing.T) *virtualnet.Network {
 	t.Helper()
 	synctest.Wait() // it panics in real time
-	network := virtualnet.New(virtualnet.Config{Delay: time.Millisecond})
+	network := idleNetwork()
 	ctx, cancel := context.WithCancel(context.Background()) // controllers still talk while they are stopped
 	go network.Run(ctx)
 	t.Cleanup(func() {
