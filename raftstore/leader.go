@@ -32,7 +32,9 @@ func (i *instance) notLeaderError() error {
 	if _, id := i.raft.LeaderWithID(); id != "" && id != raft.ServerID(i.config.ID) {
 		return fmt.Errorf("%w; controller %s is", fleet.ErrNotLeader, id)
 	}
-	return fmt.Errorf("%w, and no leader is known: a majority of the controllers is needed for changes; samara status shows which answer; if the others are lost for good: samara controller recover", fleet.ErrNotLeader)
+	return fmt.Errorf("%w, and no leader is known: a majority of the controllers is needed for changes; "+
+		"samara status shows which are down or cannot write to their disks; "+
+		"if the others are lost for good: samara controller recover", fleet.ErrNotLeader)
 }
 
 // A leader is the controller that leads, as far as this one knows.

@@ -46,6 +46,8 @@ func controllerTable(all []api.ControllerView, now time.Time) table {
 			lag = "-"
 		}
 		switch {
+		case v.Alive && v.Suspended:
+			state = "suspended"
 		case v.Alive:
 		case v.Seen.IsZero():
 			state = down

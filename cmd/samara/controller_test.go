@@ -114,6 +114,14 @@ problem: controller head3 does not answer
     fix: start samara on head3
 note: head3 is down
 `},
+		"two cannot write, and one of them has died": {with(3, dead(3), func(all []api.ControllerView) {
+			all[1].Suspended, all[2].Suspended = true, true
+		}), "", nil, `
+ID     ADDRESS   ROLE    LAG  STATE       VERSION  BLOBS  DISK FREE
+head1  10.1.0.1  leader  -    up          1.0      12/12  70 GB
+head2  10.1.0.2  voter   0    suspended   1.0      12/12  70 GB
+head3  10.1.0.3  voter   7    down 3m00s  1.0      12/12  70 GB
+`},
 		"no quorum": {with(3, role(1, api.RoleVoter), dead(2), dead(3)), "head2, head3 are down", []api.Problem{silent(2), silent(3), noQuorum()}, `
 ID     ADDRESS   ROLE   LAG  STATE            VERSION  BLOBS  DISK FREE
 head1  10.1.0.1  voter  0    up               1.0      12/12  70 GB

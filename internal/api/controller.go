@@ -179,7 +179,9 @@ func checkRemoval(all []ControllerView, id string) error {
 	}
 	switch {
 	case voters > 0 && healthy <= voters/2:
-		return fmt.Errorf("controller %s: %w: of the %d voters that stay only %d answer, and nothing could be changed any more; start them, or use --force", id, fleet.ErrInUse, voters, healthy)
+		return fmt.Errorf("controller %s: %w: of the %d voters that stay only %d answer and can write, so nothing "+
+			"could be changed any more; repair the others first (see samara status), or use --force",
+			id, fleet.ErrInUse, voters, healthy)
 	case voters > 0 && !holders:
 		return fmt.Errorf("controller %s: %w: no other controller that answers holds every image yet; wait until samara controller list shows it, or use --force", id, fleet.ErrInUse)
 	}

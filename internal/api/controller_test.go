@@ -148,10 +148,23 @@ func TestJoinsAreLimitedOnTheWire(t *testing.T) {
 	}
 }
 
+func TestRemovalCountsASuspendedVoterAsUnhealthy(t *testing.T) {
+	err := checkRemoval([]ControllerView{
+		{ID: "a", Role: RoleLeader, Alive: true},
+		{ID: "b", Role: RoleVoter, Alive: true, Suspended: true},
+		{ID: "c", Role: RoleVoter, Alive: true},
+	}, "c")
+	if want := "only 1 answer and can write"; !errors.Is(err, fleet.ErrInUse) || !strings.Contains(err.Error(), want) {
+		t.Errorf("removal of c: got %v, want %v and %q", err, fleet.ErrInUse, want)
+	}
+}
+
 func TestAvailability(t *testing.T) {
 	lead, voter := ControllerView{ID: "a", Role: RoleLeader, Alive: true}, ControllerView{ID: "b", Role: RoleVoter, Alive: true}
 	dead, joining := ControllerView{ID: "c", Role: RoleVoter}, ControllerView{ID: "d", Role: RoleJoining, Alive: true}
 	deadToo := ControllerView{ID: "e", Role: RoleVoter}
+	full := ControllerView{ID: "g", Role: RoleVoter, Alive: true, Suspended: true}
+	deadAndFull := ControllerView{ID: "h", Role: RoleVoter, Suspended: true}
 	for what, c := range map[string]struct {
 		all    []ControllerView
 		voters int
@@ -165,6 +178,9 @@ func TestAvailability(t *testing.T) {
 		"three":                {[]ControllerView{lead, voter, voter}, 3, ""},
 		"three, one down":      {[]ControllerView{lead, voter, dead}, 3, "c is down: if one more of 3 goes down"},
 		"three, two down":      {[]ControllerView{lead, dead, deadToo}, 3, "c, e are down, 1 of 3 votes left"},
+		"three, one suspended": {[]ControllerView{lead, voter, full}, 3, "g is suspended: if one more of 3"},
+		"down and suspended":   {[]ControllerView{lead, dead, full}, 3, "c is down and g is suspended, 1 of 3"},
+		"suspended, then down": {[]ControllerView{lead, voter, deadAndFull}, 3, "h is down: if one more of 3"},
 		"four, one down":       {[]ControllerView{lead, voter, voter, dead}, 4, "if one more of 4"},
 		"five, one down":       {[]ControllerView{lead, voter, voter, voter, dead}, 5, ""},
 		"three, and a learner": {[]ControllerView{lead, voter, voter, {ID: "f", Role: RoleLearner}}, 3, ""},

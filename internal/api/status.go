@@ -191,26 +191,23 @@ func QuorumOf(all []ControllerView) (q problem.Quorum) {
 
 // availability returns the number of voters, and why the cluster does not tolerate the loss of another one; "" if it does.
 func availability(all []ControllerView) (voters int, why string) {
-	var down []string
-	for _, c := range all {
-		if c.IsVoter() && !c.Voting() {
-			down = append(down, c.ID)
-		}
-	}
-	voters = QuorumOf(all).Voters
+	q := QuorumOf(all)
+	voters, unhealthy := q.Voters, q.Voters-q.Healthy
 	spare, waiting := (voters-1)/2, len(all)-voters
 	const still = "known nodes still boot from any controller that is left"
 	switch {
 	case voters == 0:
 		return 0, ""
-	case len(down) > spare:
-		return voters, fmt.Sprintf("%s down, %d of %d votes left: nothing can be changed; %s", isAre(down), voters-len(down), voters, still)
+	case unhealthy > spare:
+		return voters, fmt.Sprintf("%s, %d of %d votes left: nothing can be changed; %s",
+			unhealthyVoters(all), q.Healthy, voters, still)
 	case voters == 1:
 		why = "one controller alone: while it is down nothing can be changed and no machine boots"
 	case voters == 2:
 		why = "two controllers are not high availability: if either is down nothing can be changed; " + still
-	case len(down) == spare:
-		return voters, fmt.Sprintf("%s down: if one more of %d goes down nothing can be changed; %s", isAre(down), voters, still)
+	case unhealthy == spare:
+		return voters, fmt.Sprintf("%s: if one more of %d goes down nothing can be changed; %s",
+			unhealthyVoters(all), voters, still)
 	default:
 		return voters, ""
 	}
@@ -218,6 +215,27 @@ func availability(all []ControllerView) (voters int, why string) {
 		return voters, why + fmt.Sprintf("; %d more will have a vote once caught up", waiting)
 	}
 	return voters, why + "; samara controller token lets another join, and three outlive the loss of any one"
+}
+
+// unhealthyVoters says which voters cannot vote now, as in "a is down and b is suspended".
+func unhealthyVoters(all []ControllerView) string {
+	var down, suspended, parts []string
+	for _, c := range all {
+		switch {
+		case !c.IsVoter():
+		case !c.Alive:
+			down = append(down, c.ID)
+		case c.Suspended:
+			suspended = append(suspended, c.ID)
+		}
+	}
+	if down != nil {
+		parts = append(parts, isAre(down)+" down")
+	}
+	if suspended != nil {
+		parts = append(parts, isAre(suspended)+" suspended")
+	}
+	return strings.Join(parts, " and ")
 }
 
 // isAre joins names with the verb that fits them.

@@ -150,7 +150,8 @@ func diskUnwritable(c Controller, _ string) (what, fix string) {
 	if !c.Alive || c.Suspended == "" {
 		return "", ""
 	}
-	return "takes no changes now, known nodes still boot: " + c.Suspended, "follow the advice above; no restart is needed"
+	return "is suspended because it cannot write to its disk, but known nodes still boot: " + c.Suspended,
+		"follow the advice above; no restart is needed"
 }
 
 func clockSkew(c Controller, self string) (what, fix string) {
@@ -232,7 +233,7 @@ func noLeader(f Facts) []finding {
 		return report("", "no controller leads"+still,
 			"wait a few seconds for an election, and see the logs of the controllers").of(nil)
 	}
-	fix := "see the problem disk-unwritable of " + strings.Join(suspended, ", ") + ", which says what to mend"
+	fix := "see the problem disk-unwritable of " + strings.Join(suspended, ", ") + ", which says what to repair"
 	if silent != nil {
 		fix = "start samara on " + strings.Join(silent, ", ") + "; only if a majority is lost for good: " +
 			"systemctl stop samara, then samara controller recover, on the one controller that is to go on"

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNoLeaderNamesTheControllersToMend(t *testing.T) {
+func TestNoLeaderNamesTheControllersToRepair(t *testing.T) {
 	well, down := Controller{Alive: true}, Controller{}
 	failed := Controller{Alive: true, Suspended: "input/output error"}
 	for phrase, c := range map[string]struct {
