@@ -107,7 +107,7 @@ func diskAdvice(err error) string {
 	case errors.Is(err, os.ErrPermission):
 		return "check the owner, mode and attributes (lsattr) of that file and its directories"
 	case errors.Is(err, unix.EROFS):
-		return "see dmesg for the reason, then remount its file system read-write"
+		return "if dmesg shows errors of its file system, repair it with fsck; otherwise remount it read-write"
 	case errors.Is(err, unix.EIO):
 		return "see dmesg for the reason, then repair or replace the disk"
 	}
@@ -162,7 +162,8 @@ func checkSpace(dir string, need uint64) error {
 		return fmt.Errorf("%s: %w; is its disk mounted?", dir, err)
 	}
 	if fs.Flags&unix.ST_RDONLY != 0 {
-		return fmt.Errorf("%s is mounted read-only; see dmesg for the reason, then: mount -o remount,rw %[1]s", mountPoint(dir))
+		return fmt.Errorf("%s is mounted read-only; if dmesg shows errors of its file system, repair it with fsck; "+
+			"otherwise: mount -o remount,rw %[1]s", mountPoint(dir))
 	}
 	blocks := fs.Bavail
 	if os.Geteuid() == 0 {

@@ -96,7 +96,7 @@ func TestReplicaOutlivesFailedWrites(t *testing.T) {
 	t.Parallel()
 	for fault, advice := range map[error]string{
 		syscall.EIO:    "repair or replace the disk",
-		syscall.EROFS:  "remount its file system",
+		syscall.EROFS:  "remount it read-write",
 		syscall.EPERM:  "attributes (lsattr)",
 		syscall.EDQUOT: "quotas",
 	} {
