@@ -169,13 +169,19 @@ func remainingControllers(all []api.ControllerView, id string) (string, error) {
 		return "", fmt.Errorf("controller %s: %w; samara controller list", id, fleet.ErrNotFound)
 	}
 	rest := slices.DeleteFunc(slices.Clone(all), isRemoved)
-	up := 0
+	up, suspended := 0, 0
 	for _, v := range rest {
-		if v.Alive {
+		switch {
+		case v.Alive && v.Suspended:
+			suspended++
+		case v.Alive:
 			up++
 		}
 	}
 	text := fmt.Sprintf("%s remaining, %d up", count(len(rest), "controller"), up)
+	if suspended > 0 {
+		text += fmt.Sprintf(", %d suspended", suspended)
+	}
 	switch len(rest) {
 	case 1:
 		text += "; not highly available: without it no node boots; add two more"

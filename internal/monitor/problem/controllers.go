@@ -151,7 +151,7 @@ func diskUnwritable(c Controller, _ string) (what, fix string) {
 		return "", ""
 	}
 	return "is suspended because it cannot write to its disk, but known nodes still boot: " + c.Suspended,
-		"follow the advice above; no restart is needed"
+		"follow the advice above; the controller resumes by itself as soon as it can write"
 }
 
 func clockSkew(c Controller, self string) (what, fix string) {
@@ -219,8 +219,7 @@ func noLeader(f Facts) []finding {
 		q.Add(c.Voter, c.Alive, c.Suspended != "")
 		if !c.Alive {
 			silent = append(silent, c.ID)
-		}
-		if c.Suspended != "" {
+		} else if c.Suspended != "" {
 			suspended = append(suspended, c.ID)
 		}
 	}
@@ -233,11 +232,15 @@ func noLeader(f Facts) []finding {
 		return report("", "no controller leads"+still,
 			"wait a few seconds for an election, and see the logs of the controllers").of(nil)
 	}
-	fix := "see the problem disk-unwritable of " + strings.Join(suspended, ", ") + ", which says what to repair"
-	if silent != nil {
-		fix = "start samara on " + strings.Join(silent, ", ") + "; only if a majority is lost for good: " +
-			"systemctl stop samara, then samara controller recover, on the one controller that is to go on"
+	var steps []string
+	if suspended != nil {
+		steps = append(steps, "fix the problem disk-unwritable of "+strings.Join(suspended, ", "))
 	}
+	if silent != nil {
+		steps = append(steps, "start samara on "+strings.Join(silent, ", ")+"; only if a majority is lost for good: "+
+			"systemctl stop samara, then samara controller recover, on the one controller that is to go on")
+	}
+	fix := strings.Join(steps, ", and ")
 	what := fmt.Sprintf("no controller leads, because only %d of %d voters answer and can write", q.Healthy, q.Voters)
 	if IsCutOff(f.Self.Leader, f.Controllers) {
 		what = fmt.Sprintf("%s cannot see %s, so either they are down or it is cut off; "+

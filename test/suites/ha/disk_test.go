@@ -161,7 +161,8 @@ func TestAnotherControllerLeadsWhileTheLeadersDiskIsFull(t *testing.T) {
 	full.samara(t, "node", "add", "b") // by way of the new leader
 	eventually(t, "the others to report the problem", func() (bool, string) {
 		out := others[1].samara(t, "controller", "list")
-		return strings.Contains(out, "controller "+full.Host.ID+" is suspended because") && strings.Contains(out, "is full"), out
+		named := strings.Contains(out, "controller "+full.Host.ID+" is suspended because")
+		return named && strings.Contains(out, "is full"), out
 	})
 	eventually(t, "the one whose disk is full to name the new leader", func() (bool, string) {
 		s := full.status(t)
