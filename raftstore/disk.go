@@ -162,8 +162,9 @@ func checkSpace(dir string, need uint64) error {
 		return fmt.Errorf("%s: %w; is its disk mounted?", dir, err)
 	}
 	if fs.Flags&unix.ST_RDONLY != 0 {
+		// systemd gives the service its own copy of the mount, which stays read-only if it was so at the start.
 		return fmt.Errorf("%s is mounted read-only; if dmesg shows errors of its file system, repair it with fsck; "+
-			"otherwise: mount -o remount,rw %[1]s", mountPoint(dir))
+			"otherwise remount it, and restart samara if that does not help: mount -o remount,rw %[1]s", mountPoint(dir))
 	}
 	blocks := fs.Bavail
 	if os.Geteuid() == 0 {
