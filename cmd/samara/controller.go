@@ -182,10 +182,12 @@ func remainingControllers(all []api.ControllerView, id string) (string, error) {
 	if suspended > 0 {
 		text += fmt.Sprintf(", %d suspended", suspended)
 	}
-	switch len(rest) {
-	case 1:
+	switch {
+	case len(rest) == 1:
 		text += "; not highly available: without it no node boots; add two more"
-	case 2:
+	case len(rest) == 2 && up < 2:
+		text += "; no quorum: the configuration is read-only until both are up"
+	case len(rest) == 2:
 		text += "; not highly available: if one fails, the configuration is read-only; add a third"
 	}
 	return text, nil

@@ -162,6 +162,8 @@ func TestRemainingControllers(t *testing.T) {
 	}{
 		"one cannot write": {with(5, func(all []api.ControllerView) { all[1].Suspended = true }), "head5",
 			"4 controllers remaining, 3 up, 1 suspended"},
+		"one that stays is down": {with(3, dead(2)), "head3",
+			"2 controllers remaining, 1 up; no quorum: the configuration is read-only until both are up"},
 		"of five":  {with(5, dead(5)), "head5", "4 controllers remaining, 4 up"},
 		"of two":   {heads(2), "head1", "1 controller remaining, 1 up; not highly available: without it no node boots; add two more"},
 		"the last": {heads(1), "head1", "0 controllers remaining, 0 up"},
