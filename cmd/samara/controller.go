@@ -185,8 +185,8 @@ func remainingControllers(all []api.ControllerView, id string) (string, error) {
 	switch {
 	case len(rest) == 1:
 		text += "; not highly available: without it no node boots; add two more"
-	case len(rest) == 2 && up < 2:
-		text += "; no quorum: the configuration is read-only until both are up"
+	case api.QuorumOf(rest).Tolerates() < 0:
+		text += "; no quorum: the configuration is read-only until a majority of the voters is up"
 	case len(rest) == 2:
 		text += "; not highly available: if one fails, the configuration is read-only; add a third"
 	}
