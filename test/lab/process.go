@@ -153,6 +153,11 @@ func (p *Process) Stop() error { return p.process().Signal(syscall.SIGSTOP) }
 // Continue lets a stopped process go on.
 func (p *Process) Continue() error { return p.process().Signal(syscall.SIGCONT) }
 
+// SetNice sets the nice value of all threads of a process that was started in a namespace.
+func (p *Process) SetNice(nice int) error {
+	return syscall.Setpriority(syscall.PRIO_PGRP, p.process().Pid, nice)
+}
+
 // Terminate asks the process to leave and returns how it ended. After grace it is killed.
 func (p *Process) Terminate(grace time.Duration) error {
 	_ = p.process().Signal(syscall.SIGTERM)

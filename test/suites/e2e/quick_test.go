@@ -63,7 +63,9 @@ func (s *scene) bootFromPeers(t *testing.T, g, peer guest) {
 			t.Fatalf("%s: %v", c.Host.ID, err)
 		}
 	}
-	b := s.mustUp(t, g, s.power(t, g.Machine))
+	vm := s.power(t, g.Machine)
+	favour(t, vm, s.vms[peer.Name])
+	b := s.mustUp(t, g, vm)
 	wantAgentFrom(t, b, "node")
 	if got, size := b.Swarm, s.images[small].Root.Size; got.FromOrigin != 0 || got.FromPeers < size {
 		t.Errorf("%s: got %+v, want nothing from the origin and %d bytes from peers", g.Name, got, size)
@@ -72,6 +74,18 @@ func (s *scene) bootFromPeers(t *testing.T, g, peer guest) {
 		if err := c.Host.Heal(); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// favour gives machines the host's processors before other tests, until t ends. A machine gives up a peer that has not
+// sent the agent within 30 seconds. Two emulated machines need five for that, but over forty among busy tests.
+func favour(t *testing.T, vms ...*lab.VM) {
+	t.Helper()
+	for _, vm := range vms {
+		if err := vm.SetNice(-10); err != nil {
+			t.Fatalf("raise the priority of machine %s, which needs CAP_SYS_NICE: %v", vm.Name, err)
+		}
+		t.Cleanup(func() { _ = vm.SetNice(0) }) // fails only if the machine has been switched off
 	}
 }
 
