@@ -30,9 +30,13 @@ func (a *Accelerator) String() string {
 	return "tcg"
 }
 
+// cpuModel has all features of the accelerator, except those that slow down an emulated kernel. With ERMS and FSRM it
+// copies and clears memory by an instruction that TCG runs byte by byte, and LA57 adds a level to the page tables.
+const cpuModel = "max,-erms,-fsrm,-la57"
+
 // acceleratorArgs returns QEMU's arguments. A KVM that cannot be opened is replaced by QEMU itself.
 func acceleratorArgs(kvm bool) []string {
-	args := []string{"-cpu", "max", "-accel", "tcg,thread=multi"}
+	args := []string{"-cpu", cpuModel, "-accel", "tcg,thread=multi"}
 	if kvm {
 		args = append([]string{"-accel", "kvm"}, args...)
 	}

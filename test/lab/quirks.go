@@ -24,7 +24,7 @@ type Quirks struct {
 // quirkArgs returns QEMU's arguments for the quirks of m. path returns the name of one of the machine's files.
 func (m Machine) quirkArgs(path func(suffix string) string) (args []string, err error) {
 	if m.NoRandom {
-		args = append(args, "-cpu", "max,-rdrand,-rdseed") // the last -cpu counts
+		args = append(args, "-cpu", cpuModel+",-rdrand,-rdseed") // the last -cpu counts
 	} else {
 		args = append(args, "-object", "rng-random,id=rng,filename=/dev/urandom", "-device", "virtio-rng-pci,rng=rng")
 	}
