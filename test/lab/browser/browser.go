@@ -1,5 +1,6 @@
 // Package browser runs JavaScript that drives Chromium, inside a network namespace of a lab. Chromium comes from a
-// cached Debian root, because Ubuntu has no package of it.
+// cached Debian root, because Ubuntu has no package of it. It is the headless shell, which has the browser's engine
+// without its windows, and so needs less processor time.
 //
 // A script runs in this machine's Node.js. It can import the packages of test/package.json, and starts Chromium with
 // launch.js.
@@ -28,7 +29,7 @@ func Open(ctx context.Context, log lab.Logf) (*Runner, error) {
 	if out, err := install.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make node-modules: %w\n%s", err, out)
 	}
-	packages := []string{"chromium", "fonts-dejavu-core", "fonts-noto-core"}
+	packages := []string{"chromium-headless-shell", "fonts-dejavu-core", "fonts-noto-core"}
 	root, err := lab.ProgramRoot(ctx, lab.CacheDir(), packages, log)
 	if err != nil {
 		return nil, err
