@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -146,9 +145,9 @@ func processorTime(pid int) (sum time.Duration) {
 		ticks, _ := strconv.Atoi(field)
 		sum += time.Duration(ticks) * clockTick
 	}
-	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // fails only for a malformed pattern
-	for _, list := range lists {
-		children, _ := os.ReadFile(list)
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	for _, thread := range threads {
+		children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/children", pid, thread.Name()))
 		for _, child := range strings.Fields(string(children)) {
 			number, _ := strconv.Atoi(child)
 			sum += processorTime(number)
