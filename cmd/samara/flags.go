@@ -5,7 +5,9 @@ package main
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -22,8 +24,22 @@ type fieldFlag struct {
 	splitting   string // a hidden flag that takes several items at once; the other flag then takes one item as it is
 }
 
-// fieldsOf returns the fields that users set on nodes or profiles. A flag is named like its field.
+// fieldsOf returns the fields that users set on nodes or profiles.
 func fieldsOf(kind string) []fieldFlag {
+	if kind == fleet.ObjectNode {
+		return slices.Clone(nodeFlags())
+	}
+	return slices.Clone(profileFlags())
+}
+
+// Each run of samara defines these flags for several commands.
+var (
+	nodeFlags    = sync.OnceValue(func() []fieldFlag { return newFieldFlags(fleet.ObjectNode) })
+	profileFlags = sync.OnceValue(func() []fieldFlag { return newFieldFlags(fleet.ObjectProfile) })
+)
+
+// newFieldFlags returns the flags for a kind of object. A flag is named like its field.
+func newFieldFlags(kind string) []fieldFlag {
 	special := map[string]fieldFlag{
 		"profiles":             {short: "P"},
 		"cluster":              {short: "c"},
