@@ -103,7 +103,8 @@ func readFile(archive []byte, name string) ([]byte, error) {
 			return nil, err
 		}
 		if r.Name == name {
-			return io.ReadAll(io.NewSectionReader(r, 0, int64(r.FileSize)))
+			rest := archive[min(r.FilePos, int64(len(archive))):]
+			return slices.Clip(rest[:min(r.FileSize, uint64(len(rest)))]), nil // no copy, since the agent is large
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -35,6 +36,9 @@ type images struct {
 	ready func() error                                  // returns why this controller accepts no changes
 	agent func(arch string) (initramfs.Programs, error) // returns the agent and its first stage for nodes of an architecture
 	ran   fleet.LastImages
+
+	// agentDigests has the fleet.Digest of each agent that was unpacked, by architecture. Unpacking is slow.
+	agentDigests sync.Map
 
 	// nodeWarnings is precheck.Checker.ImageWarnings, or nil.
 	nodeWarnings func(ctx context.Context, before, after fleet.State) []string

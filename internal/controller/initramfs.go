@@ -55,6 +55,7 @@ func (i *images) writeInitramfs(
 	}
 	defer debug.FreeOSMemory() // compression takes 200 MiB, which the runtime would keep for minutes
 	v.Agent = programs.Digest()
+	i.agentDigests.Store(v.Arch, v.Agent)
 	if b, ok := i.findInitramfs(v, o); ok {
 		return b, v.Agent, nil
 	}
@@ -147,13 +148,12 @@ func (i *images) refresh(ctx context.Context) error {
 // refreshAll rebuilds outdated initramfs after each change of an image, and at intervals, until leading ends.
 func (i *images) refreshAll(leading context.Context) error {
 	next := map[fleet.ImageRef]time.Time{} // when to retry failed versions
-	agents := map[string]fleet.Digest{}    // by architecture; unpacking an agent for each version would take seconds
 	refreshIn := func(state fleet.State) {
 		for img := range state.Images() {
 			for _, v := range img.Versions {
 				ref := fleet.ImageRef{Name: img.Name, Version: v.Number}
 				at, failed := next[ref]
-				if time.Now().Before(at) || leading.Err() != nil || i.isFresh(v, agents) {
+				if time.Now().Before(at) || leading.Err() != nil || i.isFresh(v) {
 					continue
 				}
 				err := i.refreshKernels(leading, img.Name, v)
@@ -196,17 +196,19 @@ func (i *images) refreshAll(leading context.Context) error {
 	return g.Wait()
 }
 
-// isFresh reports whether this controller has every initramfs of a version, with its own agent. It adds to agents.
-func (i *images) isFresh(v fleet.ImageVersion, agents map[string]fleet.Digest) bool {
-	if _, known := agents[v.Arch]; !known {
+// isFresh reports whether this controller has every initramfs of a version, with its own agent.
+func (i *images) isFresh(v fleet.ImageVersion) bool {
+	agent, known := i.agentDigests.Load(v.Arch)
+	if !known {
 		programs, err := i.agent(v.Arch)
 		if err != nil {
 			return false // refreshInitramfs returns the error
 		}
-		agents[v.Arch] = programs.Digest()
+		agent = programs.Digest()
+		i.agentDigests.Store(v.Arch, agent)
 	}
 	return !slices.ContainsFunc(v.ByKernel(), func(k fleet.ImageVersion) bool {
-		return k.Agent != agents[v.Arch] || !i.blobs.Has(k.Initramfs.Digest)
+		return k.Agent != agent || !i.blobs.Has(k.Initramfs.Digest)
 	})
 }
 
