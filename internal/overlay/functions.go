@@ -23,6 +23,14 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
+// functionsIn returns the functions whose names occur in a template, and those with a leading underscore, whose calls
+// are added after parsing. To register all of them would take longer than to parse most templates.
+func (c *renderContext) functionsIn(content string) template.FuncMap {
+	all := c.functions()
+	maps.DeleteFunc(all, func(name string, _ any) bool { return name[0] != '_' && !strings.Contains(content, name) })
+	return all
+}
+
 // functions returns what templates can call: the functions of Sprig and of Warewulf, and our own.
 func (c *renderContext) functions() template.FuncMap {
 	all := sprig.TxtFuncMap()

@@ -52,7 +52,8 @@ var errAbort = errors.New("abort")
 // compile parses a template. name is what errors call it: the overlay and the path.
 func compile(name, content string, r release) (*compiled, error) {
 	c := &compiled{context: &renderContext{release: r}, namesOldServer: namesOldServer(name, content)}
-	t, err := template.New(name).Option("missingkey=default").Funcs(c.context.functions()).Parse(content + "{{" + checkFunction + "}}")
+	t := template.New(name).Option("missingkey=default").Funcs(c.context.functionsIn(content))
+	t, err := t.Parse(content + "{{" + checkFunction + "}}")
 	if err != nil {
 		return nil, renderError{err}
 	}
