@@ -47,16 +47,22 @@ type batch struct {
 	dirs []string
 }
 
-// batches divides the packages by their parent directory, which keeps each in the same batch whatever else is tested.
+// batches divides the packages by their top directory, which keeps each in the same batch whatever else is tested.
+// Each go command takes a second to start, so the batches are few. A name that is taken goes into a further batch.
 // The batches with packages in o.first come first, and then the other suites, because they take the longest.
 func (o options) batches(dirs []string) []batch {
 	var suites, others []batch
+	taken := map[string]bool{}
 	for _, dir := range dirs {
 		list := &others
+		name, _, _ := strings.Cut(filepath.Clean(dir), "/")
 		if matches(o.suites, dir) {
-			list = &suites
+			list, name = &suites, name+"-suites"
 		}
-		name := strings.ReplaceAll(filepath.Dir(dir), "/", "-")
+		for taken[filepath.Join(name, filepath.Base(dir))] {
+			name += "+"
+		}
+		taken[filepath.Join(name, filepath.Base(dir))] = true
 		i := slices.IndexFunc(*list, func(b batch) bool { return b.name == name })
 		if i < 0 {
 			i, *list = len(*list), append(*list, batch{name: name})

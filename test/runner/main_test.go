@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"runtime"
 	"slices"
@@ -148,6 +149,21 @@ func TestQueueFillsIdleProcessors(t *testing.T) {
 				t.Errorf("%s: %d at once and %d in all, want %d and %d", name, most, ended, c.want, len(jobs))
 			}
 		})
+	}
+}
+
+func TestBatchesAreFewAndHaveEachNameOnce(t *testing.T) {
+	o := options{suites: regexp.MustCompile("/suites/"), first: []string{"./cmd/x"}}
+	got := o.batches([]string{"./lib/a/x", "./lib/b/x", "./lib/b/y", "./cmd/x", "./test/x", "./test/suites/x"})
+	want := []batch{
+		{"cmd", []string{"./cmd/x"}},
+		{"test-suites", []string{"./test/suites/x"}},
+		{"lib", []string{"./lib/a/x", "./lib/b/y"}},
+		{"lib+", []string{"./lib/b/x"}},
+		{"test", []string{"./test/x"}},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
