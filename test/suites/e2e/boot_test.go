@@ -573,7 +573,7 @@ func (s *scene) fedByPeers(t *testing.T) {
 			return err == nil && b.Swarm.Allowlist != before.Swarm.Allowlist, b.Swarm.Allowlist
 		})
 	}
-	s.bootFromPeers(t, g, n2)
+	s.bootFromPeers(t, g, n2, n3)
 }
 
 // peersAreGone boots a machine while the controller takes nodes for alive that have just lost their power.

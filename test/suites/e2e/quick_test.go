@@ -52,19 +52,24 @@ func (s *scene) bootWithoutLeader(t *testing.T, g guest) {
 	s.revive(t, leader)
 }
 
-// bootFromPeers boots a node while no controller's swarm port can be reached. Its peer is up, and allows it.
-func (s *scene) bootFromPeers(t *testing.T, g, peer guest) {
+// bootFromPeers boots a node while no controller's swarm port can be reached. Its peers are up, and allow it.
+func (s *scene) bootFromPeers(t *testing.T, g guest, peers ...guest) {
 	for _, c := range s.cluster.Controllers {
 		if err := c.Host.Cut(fleet.DefaultPorts.Swarm); err != nil {
 			t.Fatal(err)
 		}
+	}
+	for _, peer := range peers {
 		// Any controller may be the one that names the peer to the machine.
-		if _, err := c.WaitAgent(t.Context(), peer.Name, lab.Ready); err != nil {
-			t.Fatalf("%s: %v", c.Host.ID, err)
+		for _, c := range s.cluster.Controllers {
+			if _, err := c.WaitAgent(t.Context(), peer.Name, lab.Ready); err != nil {
+				t.Fatalf("%s: %v", c.Host.ID, err)
+			}
 		}
+		favour(t, s.vms[peer.Name])
 	}
 	vm := s.power(t, g.Machine)
-	favour(t, vm, s.vms[peer.Name])
+	favour(t, vm)
 	b := s.mustUp(t, g, vm)
 	wantAgentFrom(t, b, "node")
 	if got, size := b.Swarm, s.images[small].Root.Size; got.FromOrigin != 0 || got.FromPeers < size {
@@ -77,16 +82,14 @@ func (s *scene) bootFromPeers(t *testing.T, g, peer guest) {
 	}
 }
 
-// favour gives machines the host's processors before other tests, until t ends. A machine gives up a peer that has not
+// favour gives a machine the host's processors before other tests, until t ends. A machine gives up a peer that has not
 // sent the agent within 30 seconds. Two emulated machines need five for that, but over forty among busy tests.
-func favour(t *testing.T, vms ...*lab.VM) {
+func favour(t *testing.T, vm *lab.VM) {
 	t.Helper()
-	for _, vm := range vms {
-		if err := vm.SetNice(-10); err != nil {
-			t.Fatalf("raise the priority of machine %s, which needs CAP_SYS_NICE: %v", vm.Name, err)
-		}
-		t.Cleanup(func() { _ = vm.SetNice(0) }) // fails only if the machine has been switched off
+	if err := vm.SetNice(-10); err != nil {
+		t.Fatalf("raise the priority of machine %s, which needs CAP_SYS_NICE: %v", vm.Name, err)
 	}
+	t.Cleanup(func() { _ = vm.SetNice(0) }) // fails only if the machine has been switched off
 }
 
 func wantAgentFrom(t *testing.T, b fleet.Boot, source string) {
