@@ -47,8 +47,8 @@ type batch struct {
 	dirs []string
 }
 
-// batches divides the packages by their top directory, which keeps each in the same batch whatever else is tested.
-// Each go command takes a second to start, so the batches are few. A name that is taken goes into a further batch.
+// batches divides the packages by their top directory, so that a run of a few finds the programs of a run of all. Each
+// go command takes a second to start, so the batches are few. A name that is taken goes into a further batch.
 // The batches with packages in o.first come first, and then the other suites, because they take the longest.
 func (o options) batches(dirs []string) []batch {
 	var suites, others []batch
