@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"net/http"
 	"net/netip"
 	"os"
@@ -126,8 +127,8 @@ func (s *scene) survivesKill(t *testing.T) {
 	}
 	for vm, g := range uefi {
 		s.gotOneDriver(t, s.mustUp(t, g, vm), small)
-		if said := vm.Console.Tail(5); !strings.Contains(said, "/sbin/init") {
-			t.Errorf("%s: want /sbin/init as its first program; its console ends with:\n%s", g.Name, said)
+		if shown(t, vm, "init is /bin/sh /sbin/init") == 0 {
+			t.Errorf("%s: want /sbin/init as its first program; see %s", g.Name, vm.Console.Path)
 		}
 	}
 }
@@ -365,11 +366,17 @@ func (s *scene) shippedOverlaysWork(t *testing.T) {
 func (s *scene) keepsHostKey(t *testing.T) {
 	vm := s.vms[n4.Name]
 	key := regexp.MustCompile(`ssh-ed25519 [^\s]+`)
-	first := key.FindString(vm.Console.Tail(5))
-	if first == "" || !strings.Contains(s.mustRun(t, "hosts", "--known-hosts"), "n4,"+n4.ip.String()+" "+first+"\n") {
+	printed := func() []string { return key.FindAllString(vm.Console.Tail(math.MaxInt), -1) }
+	keys := printed()
+	if len(keys) == 0 {
+		t.Fatalf("n4 has printed no SSH host key; see %s", vm.Console.Path)
+	}
+	first := keys[len(keys)-1]
+	if !strings.Contains(s.mustRun(t, "hosts", "--known-hosts"), "n4,"+n4.ip.String()+" "+first+"\n") {
 		t.Errorf("n4 has the SSH host key %q, which samara hosts does not know", first)
 	}
 	for round := range 3 {
+		earlier := len(printed())
 		if round == 2 {
 			s.crash(t, vm)
 		}
@@ -385,8 +392,8 @@ func (s *scene) keepsHostKey(t *testing.T) {
 		if _, err := lab.WaitLogin(ctx, vm); err != nil {
 			t.Fatal(err)
 		}
-		if got := key.FindString(vm.Console.Tail(5)); got != first {
-			t.Errorf("after a reboot n4 has the SSH host key %q, had %q", got, first)
+		if got := printed()[earlier:]; len(got) == 0 || got[0] != first {
+			t.Errorf("after a reboot n4 has the SSH host keys %q, had %q", got, first)
 		}
 	}
 	if got := s.mustRun(t, "node", "show", n4.Name); !regexp.MustCompile(`(?m)^crash before .*Kernel panic`).MatchString(got) {
