@@ -34,6 +34,12 @@ const noGraphics = "--dpkgopt=path-exclude=*/lib/modules/*/kernel/drivers/gpu/*"
 // longTimeouts gives devices and services more than systemd's 90 s, which an emulated machine on a busy host exceeds.
 const longTimeouts = `--customize-hook=mkdir -p "$1/etc/systemd/system.conf.d"; printf '[Manager]\nDefaultDeviceTimeoutSec=15min\nDefaultTimeoutStartSec=15min\n' > "$1/etc/systemd/system.conf.d/emulated.conf"`
 
+// noCalendar masks the timers that go by the date, so that no test depends on when it runs. For example, xfsprogs
+// starts a scrub on Sundays at 03:10, which fails in an image without Python and so makes the node degraded.
+const noCalendar = `--customize-hook=cd "$1"; for timer in $(grep -l ^OnCalendar= lib/systemd/system/*.timer); do
+	ln -sf /dev/null "etc/systemd/system/${timer##*/}"
+done`
+
 // CacheDir returns where root filesystems are kept between runs.
 func CacheDir() string {
 	if dir := os.Getenv("XDG_CACHE_HOME"); dir != "" {
@@ -54,7 +60,7 @@ func Rootfs(ctx context.Context, dir string, log Logf) (string, error) {
 
 // Rootfs is the function for this release.
 func (r Release) Rootfs(ctx context.Context, dir string, log Logf) (string, error) {
-	r.Args = append([]string{noGraphics, longTimeouts}, r.Args...)
+	r.Args = append([]string{noGraphics, longTimeouts, noCalendar}, r.Args...)
 	r.Name = cmp.Or(r.Name, r.Suite)
 	sum := sha256.Sum256([]byte(examples.DebianImage + strings.Join(r.Args, "\x00")))
 	tar := filepath.Join(dir, fmt.Sprintf("%s-%x.tar", r.Name, sum[:8]))
