@@ -22,14 +22,14 @@ import (
 //   - What is new only together with the state is reported by Entry.FormatIn.
 //
 // The newest format stays open for changes until a release freezes it. CONTRIBUTING.md has the rules.
-const Format = 18
+const Format = 19
 
 // Drafts names the content that each format from 18 on has in this program: the format and a digest of its records in
 // testdata/formats, with blanks between formats. A format has another draft after each change, and keeps the one with
 // which it was frozen. Entries and snapshots have the draft of their format.
 //
 // This line is written by: go test ./fleet -run Recorded -record
-const Drafts = "18-c042443e"
+const Drafts = "18-c042443e 19-c81ad11e"
 
 // ErrDraft means that another program gives another content to a format than this one.
 var ErrDraft = errors.New("a format changes between development versions until a release freezes it")
