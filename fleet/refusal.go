@@ -26,6 +26,7 @@ var (
 	ErrStaleBoot   = errors.New("boot is out of date")   // its image or its node has changed, or the node has booted again: boot once more
 	ErrNoLease     = errors.New("no DHCP exchange seen") // that gave the machine its address: repeat it
 	ErrForbidden   = errors.New("not allowed")           // the caller's role does not permit it
+	ErrHarm        = errors.New("harm not accepted")     // it would lose something: see Harms
 	ErrNotLeader   = errors.New("not the leader")        // nothing was done: ask another controller
 	ErrUnavailable = errors.New("unavailable")           // no quorum, a full disk or a shutdown: try another controller, or later
 	ErrUncertain   = errors.New("outcome unknown")       // the change may have been made, or still be: ask again with the same id
@@ -71,6 +72,7 @@ var codes = []struct {
 	{"beyond_end", ErrRange, false},
 	{"revoked", ErrRevoked, false},
 	{"internal", ErrInternal, false},
+	{"harm", ErrHarm, false},
 }
 
 // Codes returns the codes of errors and the reasons that they stand for.
@@ -159,6 +161,8 @@ type Error struct {
 	Field  string `json:"field,omitempty"`
 	Reason string `json:"reason,omitempty"` // Text without the object and the field
 
+	Harms []Harm `json:"harms,omitempty"` // what the request would lose, and has not accepted
+
 	RetryAfter time.Duration `json:"-"` // how long the controller asks not to be asked again
 }
 
@@ -171,6 +175,7 @@ func EncodeError(err error) *Error {
 			break
 		}
 	}
+	e.Harms, _ = errors.AsType[Harms](err)
 	if r := (*Refusal)(nil); errors.As(err, &r) {
 		e.Field, e.Reason = r.Field, r.Err.Error()
 		if r.Object.Kind != "" {
@@ -182,8 +187,12 @@ func EncodeError(err error) *Error {
 
 func (e *Error) Error() string { return e.Text }
 
-// Unwrap returns the Refusal, if e is of one, and otherwise the reason: ErrInternal if this release does not know the code.
+// Unwrap returns the Harms or the Refusal, if e has them, and otherwise the reason: ErrInternal if this release does
+// not know the code.
 func (e *Error) Unwrap() error {
+	if len(e.Harms) > 0 {
+		return Harms(e.Harms)
+	}
 	if e.Object != nil || e.Field != "" {
 		r := &Refusal{Field: e.Field, Err: &Error{Code: e.Code, Text: e.Reason}}
 		if e.Object != nil {

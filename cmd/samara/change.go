@@ -215,7 +215,7 @@ func formatOutcome(ch api.Change) string {
 				phrase.ShellWord(path))
 		}
 	}
-	return b.String() + warningLines(mapSlice(ch.Warnings, printable))
+	return b.String() + warningLines(mapSlice(ch.Warnings, printable)) + harmLines(ch.Harms)
 }
 
 // formatLines returns each text as one line.

@@ -156,11 +156,14 @@ func withPort(what, server string) (string, error) {
 }
 
 // call runs do with a client, for at most --timeout. While a controller reports progress, call shows it and goes on.
+// It runs do again if the user accepts the harms for which it was refused.
 func (a *app) call(ctx context.Context, do func(context.Context, *api.Client) error) error {
-	notes := &progressNotes{bar: a.newProgressBar(a.root)}
-	ctx, cancel := patience.WithTimeout(ctx, a.timeout, notes.show)
-	defer cancel()
-	return a.callWithoutTimeout(ctx, do)
+	return a.withHarmPrompt(func() error {
+		notes := &progressNotes{bar: a.newProgressBar(a.root)}
+		ctx, cancel := patience.WithTimeout(ctx, a.timeout, notes.show)
+		defer cancel()
+		return a.callWithoutTimeout(ctx, do)
+	})
 }
 
 // fetch is call for a request that returns a value.
@@ -194,6 +197,7 @@ func (a *app) callWithoutTimeout(ctx context.Context, do func(context.Context, *
 		return err
 	}
 	defer c.Close()
+	c.Accepts = a.accepts
 	return a.withHint(do(client.WithWarnings(ctx, a.warnOnce), c))
 }
 

@@ -30,6 +30,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/chroot"
 	"github.com/samara-hpc/samara/internal/importer/namecheck"
 	"github.com/samara-hpc/samara/internal/lib/fips"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
@@ -220,9 +221,10 @@ type app struct {
 
 	timeoutFlag string // the flag that sets timeout, if it is not --timeout
 
-	root   *cobra.Command
-	target func() (target, error) // chooseTarget, once: a command never changes its cluster
-	warned sync.Map               // see warnOnce
+	root    *cobra.Command
+	target  func() (target, error) // chooseTarget, once: a command never changes its cluster
+	accepts harm.Acceptance        // the harms that flags and answers have accepted
+	warned  sync.Map               // see warnOnce
 }
 
 func newRoot(e environment) *cobra.Command {
@@ -301,7 +303,10 @@ The packages contain the manual: /usr/share/doc/samara/html/index.html`
 	a.root = root
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout,
 		"how long to wait for the controller to answer; work in progress, such as a refresh, may take longer")
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return a.checkOutput(cmd) }
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		a.acceptFlags(cmd)
+		return a.checkOutput(cmd)
+	}
 	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
 	completeFlag(root, "output", fixedWords("table", "json", "yaml", "name", "csv"))

@@ -25,6 +25,8 @@ type Change struct {
 	Warnings []string       `json:"warnings,omitempty"` // why affected nodes cannot boot
 	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that are stored and not applied
 
+	Harms []fleet.Harm `json:"harms,omitempty"` // what the change loses; only a dry run has not had to accept them
+
 	Kept []string `json:"kept,omitempty"` // secret files among the changes whose previous content can be restored
 
 	// NotRunning are the affected nodes that do not run. They get the change when they boot.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
@@ -25,6 +26,7 @@ import (
 type Client struct {
 	*client.Client
 	Consistency fleet.Consistency // of reads; "" is Default. Set it before the first request
+	Accepts     harm.Acceptance   // the harms that its changes may cause
 }
 
 // NewSocketClient returns a client of the controller that serves a Unix socket.
@@ -149,7 +151,7 @@ var ErrDryRun = errors.New("nothing was changed, since this was a dry run")
 func (e Endpoint[Req, Res]) Send(
 	ctx context.Context, c *Client, body Req, o ChangeOptions, path ...string,
 ) (answer Res, err error) {
-	r := newRequest(e, body, o.query(), path...)
+	r := newRequest(e, body, c.withAccepted(e, o.query()), path...)
 	if r.ID = o.RequestID; r.ID == "" {
 		r.ID = rand.Text()
 	}

@@ -157,7 +157,7 @@ func parametersOf(r Route) (all []Parameter) {
 		all = append(all, Parameter{Name: client.RequestIDHeader, In: "header", Description: doc, Schema: text})
 	}
 	if r.changes {
-		all = append(all, dryRunParam, whyParam, ifParam)
+		all = append(all, dryRunParam, whyParam, ifParam, acceptParam)
 	}
 	if r.reads == consistentRead {
 		all = append(all, consistencyParam)

@@ -193,6 +193,9 @@ func (ch *Changer) propose(
 	if err != nil {
 		return Change{}, err
 	}
+	if err := r.refuseHarms(checked.Harms...); err != nil {
+		return Change{}, err
+	}
 	checked.Warnings = append(checked.Warnings, biosWarnings...)
 	entry, c = checked.Entry, checked.Entry.Command
 	if !r.DryRun {
@@ -211,7 +214,7 @@ func (ch *Changer) propose(
 		}
 		defer patience.Step(ctx, "describe the change")()
 		done := ch.committed(r, o, c, rev)
-		done.Warnings = append(done.Warnings, checked.Warnings...)
+		done.Harms, done.Warnings = checked.Harms, append(done.Warnings, checked.Warnings...)
 		return done, nil
 	}
 	if err := checkEncoding(entry); err != nil {
@@ -227,6 +230,7 @@ func (ch *Changer) propose(
 	}
 	done := ch.describeChange(r, o, c, r.State, after)
 	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, checked.Warnings...)
+	done.Harms = checked.Harms
 	return done, nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
@@ -42,14 +43,15 @@ const requestTimeout = 30 * time.Second
 type Request struct {
 	*http.Request
 	caller
-	Limit    access.Limit   // the nodes that a user may use the route for
-	DryRun   bool           // return what would change, and change nothing
-	strict   bool           // reject unknown fields
-	State    fleet.State    // that the answer is from
-	Revision fleet.Revision // for RevisionHeader
-	ID       string         // of a change
-	next     string         // set by a handler: the path of the next page, if any
-	warnings []string       // set by a handler, for client.WarningHeader
+	Limit    access.Limit    // the nodes that a user may use the route for
+	Accepts  harm.Acceptance // the harms that the request may cause
+	DryRun   bool            // return what would change, and change nothing
+	strict   bool            // reject unknown fields
+	State    fleet.State     // that the answer is from
+	Revision fleet.Revision  // for RevisionHeader
+	ID       string          // of a change
+	next     string          // set by a handler: the path of the next page, if any
+	warnings []string        // set by a handler, for client.WarningHeader
 
 	route  *Route
 	server *Server // only the methods of Request use it
@@ -188,6 +190,10 @@ func (s *Server) prepare(r *Request, on *Route) (err error) {
 			r.ID = rand.Text()
 		}
 		if err := checkRequestID(r.ID); err != nil {
+			return err
+		}
+		r.Accepts, err = harm.ParseAcceptance(r.URL.Query()[acceptParam.Name])
+		if err != nil {
 			return err
 		}
 	}
@@ -411,6 +417,7 @@ var statuses = map[string]int{
 	"exists":          http.StatusConflict,
 	"in_use":          http.StatusConflict,
 	"conflict":        http.StatusConflict,
+	"harm":            http.StatusConflict,
 	"needs_upgrade":   http.StatusConflict,
 	"compacted":       http.StatusGone,
 	"invalid":         http.StatusBadRequest,

@@ -78,7 +78,7 @@ type endpoint = struct {
 	allow   permission
 	limit   int64 // bytes of body; 0 is maxBody, unlimited is no limit
 	reads   readMode
-	changes bool        // takes dryRunParam, whyParam and ifParam
+	changes bool        // takes dryRunParam, whyParam, ifParam and acceptParam
 	query   []Parameter // its other parameters
 	doc     string      // for OpenAPI
 

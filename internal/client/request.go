@@ -394,10 +394,13 @@ func noAnswer(ctx context.Context, address string, err error) error {
 	return fmt.Errorf("%w from %s: %w", fleet.ErrNoAnswer, address, err)
 }
 
+// maxError bounds the body of an error, whose harms may name every node of the cluster.
+const maxError = 16 << 20
+
 // decodeError returns the error in an answer that is no success, and closes the answer.
 func decodeError(resp *http.Response, address string) error {
 	defer func() { _ = resp.Body.Close() }()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, fleet.MaxAgentRequest))
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxError))
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/release"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -62,7 +63,8 @@ type Options struct {
 	Contents map[fleet.Digest][]byte
 }
 
-// A check returns why a change is refused, or else warnings.
+// A check returns why a change is refused, or else warnings. It returns harms as its error, beside its warnings: see
+// package harm. They do not keep the other checks from running.
 type check func(context.Context, rules.Change) (warnings []string, err error)
 
 // checks returns the checks of a command, in the order in which they run.
@@ -116,8 +118,9 @@ func (c Checker) checks(e fleet.Entry) []check {
 
 // A Result is a change that has passed the checks.
 type Result struct {
-	Entry    fleet.Entry // to propose
-	Warnings []string    // for its author
+	Entry    fleet.Entry  // to propose
+	Warnings []string     // for its author
+	Harms    []fleet.Harm // the entry must not be proposed unless its author accepts them
 
 	// Trial returns the state after the entry without its ID and conditions, or why the log would refuse that. The
 	// checks may have computed it already.
@@ -151,6 +154,7 @@ func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (R
 	}
 	more, err := runTogether(ctx, change, checks...)
 	result.Warnings = append(warnings, more...)
+	result.Harms, err = harm.Split(err)
 	return result, err
 }
 
@@ -219,19 +223,22 @@ func (c Checker) ImageWarnings(ctx context.Context, before, after fleet.State) [
 	return slices.Concat(disks, loaders, files, ownership.Warnings(change))
 }
 
-// run returns the warnings of some checks, or the first refusal.
-func run(ctx context.Context, change rules.Change, checks ...check) (warnings []string, err error) {
+// run is a check that consists of others. It returns all their warnings and harms, or the first refusal.
+func run(ctx context.Context, change rules.Change, checks ...check) ([]string, error) {
+	var warnings []string
+	var harms []fleet.Harm
 	for _, check := range checks {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		more, err := check(ctx, change)
+		found, err := harm.Split(err)
 		if err != nil {
 			return nil, err
 		}
-		warnings = append(warnings, more...)
+		warnings, harms = append(warnings, more...), append(harms, found...)
 	}
-	return warnings, nil
+	return warnings, harm.Err(harms...)
 }
 
 // runTogether is run with the last check beside the others. For an edit that is the check of files, for which the
@@ -244,14 +251,16 @@ func runTogether(ctx context.Context, change rules.Change, checks ...check) ([]s
 	var last sync.WaitGroup
 	last.Go(func() { lastWarnings, lastErr = checks[len(checks)-1](ctx, change) })
 	warnings, err := run(ctx, change, checks[:len(checks)-1]...)
+	harms, err := harm.Split(err)
 	if err != nil {
 		cancel()
 	}
 	last.Wait()
+	lastHarms, lastErr := harm.Split(lastErr)
 	if err = cmp.Or(err, lastErr); err != nil {
 		return nil, err
 	}
-	return append(warnings, lastWarnings...), nil
+	return append(warnings, lastWarnings...), harm.Err(append(harms, lastHarms...)...)
 }
 
 // ifNodesChange runs a check only if a node or a profile differs after the change.
