@@ -13,7 +13,6 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/nodesecrets"
-	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
@@ -181,7 +180,7 @@ func (c Checker) prepare(state fleet.State, e fleet.Entry) (_ fleet.Entry, warni
 }
 
 // CheckRollout returns why a node of a rollout could not have its files or loaders with the rollout's image, or else
-// warnings.
+// warnings and harms.
 func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet.Rollout) ([]string, error) {
 	c.reboots = true
 	names := slices.Concat(plan.Waves...)
@@ -198,29 +197,26 @@ func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet
 	if err != nil {
 		return nil, nil // the rollout itself is refused
 	}
-	files, err := c.proveFiles(ctx, change)
-	if err != nil {
-		return nil, err
+	loaders := func(ctx context.Context, change rules.Change) ([]string, error) {
+		change.Nodes = names // also those that are already set to the image, and have not booted it yet
+		return run(ctx, change, c.proveLoaders, c.warnOfModules)
 	}
-	everyNode := change
-	everyNode.Nodes = names // also those that are already set to the image, and have not booted it yet
-	loaders, err := run(ctx, everyNode, c.proveLoaders, c.warnOfModules)
-	if err != nil {
-		return nil, err
-	}
-	disks, err := c.warnOfDisks(ctx, change)
-	return slices.Concat(loaders, disks, files), err
+	return run(ctx, change, loaders, c.warnOfDisks, c.proveFiles)
+}
+
+// ImageCheck returns the warnings and the harms for nodes that boot another image version after a change. It is for
+// those who may import images, and they may also read secrets.
+func (c Checker) ImageCheck(ctx context.Context, before, after fleet.State) ([]string, error) {
+	c.ReadsSecrets = true
+	change := rules.Change{Before: before, After: after, Nodes: overlay.NodeNames(after)}
+	return run(ctx, change, c.warnOfDisks, c.warnOfSecureBoot, c.warnOfFiles, warnOfRollouts)
 }
 
 // ImageWarnings returns what is wrong for nodes that boot another image version after a change. It is for those
 // who may import images, and they may also read secrets.
 func (c Checker) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
-	c.ReadsSecrets = true
-	change := rules.Change{Before: before, After: after, Nodes: overlay.NodeNames(after)}
-	disks, _ := c.Disks.Check(ctx, diskChange(change, true)) // a lenient check refuses nothing
-	loaders, _ := c.warnOfSecureBoot(ctx, change)            // it only warns
-	files, _ := c.warnOfFiles(ctx, change)                   // it only warns
-	return slices.Concat(disks, loaders, files, ownership.Warnings(change))
+	warnings, _ := c.ImageCheck(ctx, before, after)
+	return warnings
 }
 
 // run is a check that consists of others. It returns all their warnings and harms, or the first refusal.
