@@ -52,6 +52,7 @@ func (a *agent) listFeatures() []feature {
 	forwarder.OnKernelRecord = a.hwFaults.addRecord
 	priority := &priority{log: a.log, peerConnected: a.admission.peerConnected}
 	firmware := &bootModeWatch{}
+	users := &userWatch{timeline: a.timeline, machine: &a.machine}
 	return []feature{
 		{run: a.resets.watch, when: atStart, notOnPeer: true},
 		{begin: forwarder.Begin, run: forwarder.FollowKernel, when: atStart, notOnPeer: true},
@@ -100,6 +101,7 @@ func (a *agent) listFeatures() []feature {
 		{addTo: a.crash.addTo},
 		{addTo: a.disks.addTo},
 		{addTo: firmware.addTo, notOnPeer: true},
+		{addTo: users.addTo, run: users.run, when: afterSwitch},
 
 		// This row stays last, since the inventory is attached only if the complete report has room for it.
 		{addTo: a.inventory.addTo},

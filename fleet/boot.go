@@ -257,6 +257,8 @@ type Boot struct {
 	Settings      SettingsDigest `json:"settings,omitempty"`       // see Report
 	AnswersProbes bool           `json:"answers_probes,omitempty"` // see Report
 
+	UserProcesses *bool `json:"user_processes,omitempty"` // see Report; it is from the report at LastSeen
+
 	// Previous is the furthest phase of the boots before this one, if none of them succeeded: a machine in a boot loop makes no
 	// progress.
 	Previous PhaseEvent `json:"previous,omitzero"`

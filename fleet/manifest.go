@@ -172,6 +172,10 @@ type Report struct {
 	Rebooting bool          `json:"rebooting,omitempty"` // the node reboots, as a controller has asked
 	Crash     string        `json:"crash,omitempty"`     // the last lines of the kernel before this one, if it crashed
 
+	// UserProcesses is whether ordinary users have processes on the node, or had some a moment ago. It is at most twice
+	// UserScanInterval old. It is nil if the agent does not know, which is no evidence that there are none.
+	UserProcesses *bool `json:"user_processes,omitempty"`
+
 	BootMode BootMode `json:"boot_mode,omitempty"` // as the node's kernel shows it
 
 	Faults []Fault `json:"faults,omitempty"` // at most MaxFaults; see HealthReport.Compared
@@ -205,6 +209,9 @@ type Report struct {
 
 	Settings SettingsDigest `json:"settings,omitempty"` // from the node's certificate; the controller sets it
 }
+
+// UserScanInterval is how often an agent looks for processes of users.
+const UserScanInterval = 5 * time.Second
 
 // An OverlayStatus identifies the overlay files of a node.
 type OverlayStatus struct {

@@ -211,7 +211,7 @@ func TestOthersLearnAllThatANodeReports(t *testing.T) {
 			EnrolledAs: "n0"}
 		r.BootMode, r.Faults = fleet.BootLegacy, []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home"}}
 		r.Notices = []fleet.Fault{{Kind: fleet.FaultHardware, Hardware: fleet.HardwareError{Evidence: "two\nlines"}}}
-		r.EndedFaults = []string{"a.1"}
+		r.EndedFaults, r.UserProcesses = []string{"a.1"}, new(false)
 		r.Disks, r.Inventory = fleet.DiskStatus{Inventory: "a", Fallback: "no disk"}, someDisks(1)
 		r.Prefetch = fleet.PrefetchReport{Store: fleet.PrefetchToRAM, Image: r.Image, Failure: "no room"}
 		r.Wipe, r.Settings = &fleet.WipeReport{Order: "w1", Progress: 1}, "v=1"

@@ -107,7 +107,7 @@ func (f *facts) runOf(r fleet.Report, phases []fleet.PhaseEvent, now time.Time) 
 	}
 	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, r.Failure, r.Swarm, r.UserPorts, r.CA, r.Files
 	b.Rebooting, b.Draining = r.Rebooting || r.RebootsItself, r.Draining
-	b.BMC, b.AnswersProbes = r.BMC, r.AnswersProbes
+	b.BMC, b.AnswersProbes, b.UserProcesses = r.BMC, r.AnswersProbes, r.UserProcesses
 	f.recordFaults(b, r, now)
 	recordWipe(b, r.Wipe, now)
 	b.Disks, b.Prefetch = r.Disks, r.Prefetch

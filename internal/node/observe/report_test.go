@@ -16,7 +16,7 @@ func TestBootHasEachFieldOfItsReport(t *testing.T) {
 	r := fleet.Report{
 		BootID: "b1", Image: fleet.ImageRef{Name: "debian", Version: 1}, Failure: "a step", Config: 7, UserPorts: 1,
 		Draining: true, Rebooting: true, AnswersProbes: true, CA: "ca", Crash: "a panic", EnrolledAs: "n0",
-		Settings: "v=1",
+		Settings: "v=1", UserProcesses: new(false),
 		BootMode: fleet.BootUEFI, SecureBoot: fleet.SecureBootOff, Health: fleet.HealthReport{Failure: "a GPU"},
 		Attestation: fleet.Attestation{Result: fleet.AttestationVerified}, BMC: fleet.BMCReport{State: fleet.BMCFailed},
 		Files: fleet.OverlayStatus{Drift: "motd"}, Disks: fleet.DiskStatus{Root: fleet.RootTmpfs},

@@ -217,7 +217,7 @@ func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRe
 	if last == fleet.PhaseReady {
 		defer n.startServices(ctx, m, c)()
 	}
-	r := fleet.Report{BootID: m.BootID, Image: image, AnswersProbes: true}
+	r := fleet.Report{BootID: m.BootID, Image: image, AnswersProbes: true, UserProcesses: new(false)}
 	r.Swarm = fleet.SwarmReport{Blob: m.Root.Digest, Agent: n.crowd.agent, Allowlist: m.Allowlist.ID}
 	if faults := n.crowd.config.Faults; faults != nil {
 		r.Faults, r.Notices = faults(n.index)

@@ -198,6 +198,8 @@ func (m *machine) run(ctx context.Context, e lab.Enrollment) {
 // soundReport returns the report of a machine without a fault of its own.
 func soundReport(m fleet.Manifest) fleet.Report {
 	r := fleet.Report{
+		UserProcesses: new(false),
+
 		Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent}, {Phase: fleet.PhaseReady}},
 		Image:  fleet.ImageRef{Name: m.Image, Version: m.Version},
 		Swarm:  fleet.SwarmReport{Blob: m.Root.Digest, Have: m.Root.Size, Complete: true, FromOrigin: m.Root.Size},

@@ -19,6 +19,8 @@ import (
 
 // readyReport is the report of a node that is up.
 var readyReport = fleet.Report{
+	UserProcesses: new(false),
+
 	Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Age: time.Second}, {Phase: fleet.PhaseReady}},
 	Health: fleet.HealthReport{Hardware: fleet.Hardware{CPUs: 64, MemoryGiB: 512}},
 }
