@@ -23,12 +23,7 @@ const (
 )
 
 // SchedulerOf returns the scheduler that controllers ask about a node of s, or "".
-func (s State) SchedulerOf(n Node) Scheduler {
-	if name := jobSetting(s, n, func(s Settings) Scheduler { return s.Scheduler }); name != SchedulerNone {
-		return name
-	}
-	return ""
-}
+func (s State) SchedulerOf(n Node) Scheduler { return s.DrainingOf(n).Scheduler }
 
 // SchedulerOfName is SchedulerOf for the node with a name. It returns "" if there is none.
 func (s State) SchedulerOfName(node string) Scheduler {

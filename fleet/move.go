@@ -6,10 +6,19 @@ import "slices"
 // files and its image until then. So its hold also keeps it in its scheduler, and a rollout moves the hold only when
 // the node is drained, instead of when its wave begins.
 
-// inKubernetes reports whether the configuration of s gives a node the scheduler kubernetes, whatever its hold.
-func (s State) inKubernetes(node string) bool {
-	n, _ := s.Node(node)
-	return lastValue(s, n, func(s Settings) Scheduler { return s.Scheduler }) == SchedulerKubernetes
+// impliedMovesFormat is the format from which on the overlay alone moves a node. Apply must give earlier entries the
+// holds that it gave them then.
+const impliedMovesFormat = 19
+
+// inKubernetes reports whether a configuration gives a node the scheduler kubernetes, whatever its hold.
+func (s State) inKubernetes(config State, node string) bool {
+	n, _ := config.Node(node)
+	name := lastValue(config, n, func(s Settings) Scheduler { return s.Scheduler })
+	hasCommand := lastValue(config, n, func(s Settings) bool { return s.Drain != "" })
+	if name == "" && !hasCommand && s.Format() >= impliedMovesFormat {
+		name = config.schedulerByOverlay(node)
+	}
+	return name == SchedulerKubernetes
 }
 
 // beforeMove returns the settings that a node's hold has, if the present ones would move it.
@@ -18,7 +27,7 @@ func (s State) beforeMove(node string) (Settings, bool) {
 		return Settings{}, false
 	}
 	held, isHeld := s.heldStates[s.HeldAt(node)]
-	if !isHeld || held.inKubernetes(s.HeldAs(node)) == s.inKubernetes(node) {
+	if !isHeld || s.inKubernetes(*held, s.HeldAs(node)) == s.inKubernetes(s, node) {
 		return Settings{}, false
 	}
 	was, _ := held.Resolve(s.HeldAs(node)) // canHold has found it
@@ -43,7 +52,9 @@ func jobSetting[V comparable](s State, n Node, field func(Settings) V) V {
 
 // Moves reports whether a node enters or leaves Kubernetes when it gets the configuration of another state.
 func (s State) Moves(node string, to State) bool {
-	return (s.SchedulerOfName(node) == SchedulerKubernetes) != to.inKubernetes(s.nameAt(node, to.rev))
+	_, waits := s.beforeMove(node)
+	isInside := s.inKubernetes(s, node) != waits
+	return isInside != s.inKubernetes(to, s.nameAt(node, to.rev))
 }
 
 // holdWave gives the revision of r to the nodes of a wave that begins. Those that move are only marked, and get it

@@ -242,10 +242,11 @@ func (s State) WithdrawalOf(n Node, b Boot) *Withdrawal {
 		s.Updated(*r, r.waveOf(n.Name), b) {
 		return nil // as in any boot, its undrain command must succeed before it is ready
 	}
-	if s.SchedulerOf(n) != "" { // a controller drains it, with a reason that the command would not know
+	d := s.DrainingOf(n)
+	if d.Scheduler != "" { // a controller drains it, with a reason that the command would not know
 		return &Withdrawal{}
 	}
-	return &Withdrawal{Drain: jobSetting(s, n, func(s Settings) string { return s.Drain })}
+	return &Withdrawal{Drain: d.Drain}
 }
 
 // startOperation adds an operation that is no rollout. Its nodes may be in other operations too: see Stage.UnderWay.

@@ -71,6 +71,10 @@ type Rollout struct {
 	Schedule
 	// EndingJobs means that its deadline has passed, and that it is ending the jobs that it has waited for.
 	EndingJobs bool `json:"ending_jobs,omitempty" since:"18"`
+
+	// MayEndJobs has the nodes, in the order of strings, on which a person has accepted that it ends the jobs which
+	// nothing can wait for. It still drains every node that has a drain.
+	MayEndJobs []string `json:"may_end_jobs,omitempty" since:"19"`
 }
 
 // A Target is an image version or a revision of the configuration. With neither, nodes only reboot.
@@ -216,12 +220,17 @@ func (s State) rebootingRollout(n Node, b Boot) (latest Rollout, wave int, found
 
 // DrainOf returns the command after which a node is to reboot for a rollout; "" if it is not to, or has no such command. b is its present boot.
 func (s State) DrainOf(n Node, b Boot) string {
-	command := jobSetting(s, n, func(s Settings) string { return s.Drain })
-	if command != "" {
-		// A node that moves is drained already, and the command would be that of its next scheduler.
-		if r, _, found := s.rebootingRollout(n, b); found && !s.AwaitsPrefetch(r, n, b) && !r.Progress[n.Name].Moves {
-			return command
-		}
+	d := s.DrainingOf(n)
+	if d.Drain == "" {
+		return ""
+	}
+	r, _, found := s.rebootingRollout(n, b)
+	switch {
+	case !found || s.AwaitsPrefetch(r, n, b):
+	case r.Progress[n.Name].Moves: // it is drained already, and the command would be that of its next scheduler
+	case d.Implied && r.State.Ended(): // the rollout may have passed it by long before it had a drain
+	default:
+		return d.Drain
 	}
 	return ""
 }
@@ -361,7 +370,12 @@ func (s State) newRollout(r Rollout, a entryContext) Rollout {
 		Undoes: r.Undoes, Prefetch: r.Prefetch, Promote: r.Promote, Update: r.Update,
 		Purpose: r.Purpose, Stages: r.Stages, Why: r.Why, Until: r.Until.UTC(), BurnIn: r.BurnIn, Ran: r.Ran,
 		Evidence: r.Evidence, Epoch: r.Epoch, StartRevision: s.orderingRevision(a), Schedule: r.Schedule,
-		MaxFailures: r.MaxFailures, Timeout: r.Timeout, Author: a.author, Started: a.at.UTC(), State: RolloutRunning}
+		MaxFailures: r.MaxFailures, Timeout: r.Timeout, Author: a.author, Started: a.at.UTC(), State: RolloutRunning,
+		MayEndJobs: sortedUnion(r.MayEndJobs, nil)}
+}
+
+func sortedUnion(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
 func (s State) startRollout(r Rollout, a entryContext) State {
@@ -377,7 +391,7 @@ func (s State) rollBack(r Rollout, a entryContext) State {
 	back := r
 	back.Name, back.Target, back.Rollback = r.Name+rollbackSuffix, r.Rollback, Target{}
 	back.Prefetch = false // nodes must not keep running what failed
-	back.Promote = false
+	back.Promote, back.MayEndJobs = false, nil
 	if back.Method == MethodSoftReboot {
 		back.Method = "" // what failed may have left its traces in the kernel
 	}
@@ -621,6 +635,8 @@ type SetRollout struct {
 
 	Epoch string `json:"epoch,omitempty" since:"13"` // for a resume: see Rollout
 	Force bool   `json:"force,omitempty" since:"15"` // for an abort, although the firmware of nodes is being updated
+
+	MayEndJobs []string `json:"may_end_jobs,omitempty" since:"19"` // for a resume: nodes to add to those of the Rollout
 }
 
 // Kind implements Command.
@@ -633,11 +649,19 @@ func (c SetRollout) apply(s State, a entryContext) (State, error) {
 		r, ok = s.Rollout(c.Name)
 	}
 	action := map[RolloutState]string{RolloutRunning: "resume", RolloutPaused: "pause", RolloutAborted: "abort"}[c.State]
+	accepts := c.State == RolloutRunning && len(c.MayEndJobs) > 0
+	if accepts {
+		r.MayEndJobs = sortedUnion(r.MayEndJobs, c.MayEndJobs)
+	}
 	switch {
 	case !ok:
 		return s, fmt.Errorf("rollout or operation %s: %w; samara operation list shows all", c.Name, ErrNotFound)
 	case action == "":
 		return s, fmt.Errorf("%w state %.20q of a rollout: want running, paused or aborted", ErrInvalid, string(c.State))
+	case accepts && r.State == RolloutScheduled:
+		return s.storeOutage(r, a.rev, action), nil
+	case accepts && r.State == RolloutRunning: // its failures and its deadline still count
+		return s.storeRollout(r, a.rev, action), nil
 	case r.State == c.State:
 		return s, nil
 	case r.State.Ended() && r.Purpose != "":

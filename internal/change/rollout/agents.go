@@ -25,8 +25,7 @@ func KeepWithdrawal(hasLeader func() bool) agentreport.Handler {
 		reported := x.Report.Health.Withdrawal
 		isWithdrawn := reported == fleet.WithdrawalDraining || reported == fleet.WithdrawalDrained
 		if isWithdrawn && x.Answer.Withdrawal == nil && !hasLeader() {
-			n, _ := x.State.Resolve(x.Node.Name)
-			x.Answer.Withdrawal = &fleet.Withdrawal{Drain: n.Drain}
+			x.Answer.Withdrawal = &fleet.Withdrawal{Drain: x.State.DrainingOf(x.Node).Drain}
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (c Cluster) addJobs(view *RolloutView) {
 			}
 			switch n, _ := resolve(node); {
 			case !isDraining:
-				view.DrainsLater = nodestate.MayHaveJobs(b) && (c.State.SchedulerOf(n) != "" || n.Drain != "")
+				view.DrainsLater = nodestate.MayHaveJobs(b) && c.State.DrainingOf(n).CanDrain()
 			case !byCommand[node] && nodestate.IsDrained(c.State, node, b, c.Jobs):
 			case c.State.SchedulerOf(n) == "":
 				view.Unpredictable = "a drain command does not tell when jobs end"

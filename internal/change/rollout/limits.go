@@ -194,7 +194,7 @@ func hasLimits(state fleet.State, one fleet.Rollout) bool {
 		}
 	}
 	for n := range state.Nodes() {
-		if limited(n.Settings) || state.HeldAt(n.Name) != 0 && state.SchedulerOf(n) != "" { // a hold may keep one
+		if limited(n.Settings) || state.SchedulerOf(n) != "" { // a hold or an overlay may give it one
 			return true
 		}
 	}

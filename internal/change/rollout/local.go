@@ -40,7 +40,7 @@ func WithoutLocalBoot(state fleet.State, nodes []string) ([]string, error) {
 
 // drainCommand returns the drain command of a resolved node, unless it has no agent that could ever run that.
 func (c Cluster) drainCommand(n fleet.Node) string {
-	return reasonIf(!n.BootsLocally() || nodestate.HasAgent(c.Latest[n.Name], c.Now), n.Drain)
+	return reasonIf(!n.BootsLocally() || nodestate.HasAgent(c.Latest[n.Name], c.Now), c.State.DrainingOf(n).Drain)
 }
 
 // whyUnready returns what a resolved node that boots its own disk lacks to be ready.

@@ -277,7 +277,7 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	})
 	var undrained, dead, unreachable []string
 	for n := range nodestate.Resolve(c.State, nodes) {
-		switch b, waits := c.Latest[n.Name], c.drainCommand(n) != "" || n.Scheduler != ""; {
+		switch b, waits := c.Latest[n.Name], c.drainCommand(n) != "" || c.State.SchedulerOf(n) != ""; {
 		case !drains || c.State.InMaintenance(n.Name):
 		case !waits && nodestate.IsUp(b, c.Now):
 			undrained = append(undrained, n.Name)

@@ -219,7 +219,8 @@ func (c Cluster) ByThemselves(one fleet.Rollout, step fleet.StepRollout) (nodes 
 	for _, node := range due {
 		n, _ := resolve(node)
 		b := c.Latest[node]
-		if nodestate.IsAlive(b, c.Now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && nodestate.MayHaveJobs(b)) {
+		drains := c.drainCommand(n) != "" && nodestate.MayHaveJobs(b)
+		if nodestate.IsAlive(b, c.Now) && (one.Method == fleet.MethodRefresh || drains) {
 			nodes = append(nodes, node)
 		}
 	}

@@ -189,7 +189,7 @@ func (c Cluster) firstNeeded(one fleet.Rollout, n fleet.Node, stages []fleet.Sta
 		case stage == fleet.StageVerify:
 			needed = true
 		case stage != fleet.StageDrain || scheduled || KindOf(one).alwaysDrains:
-		case n.Drain == "":
+		case c.State.DrainingOf(n).Drain == "":
 			needed = false
 		case c.Latest[n.Name].Node != "" && c.Latest[n.Name].Health.Withdrawal == "":
 			// An older agent drains its node only on its way to a reboot.

@@ -182,7 +182,7 @@ func (a *Service) manifest(
 		MaxRequest: a.MaxRequest(),
 		Allowlist:  a.Allowlist.List(address, a.Reach.Every()),
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
-		Undrain: node.Undrain, Time: a.Now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
+		Undrain: state.BootUndrainOf(node), Time: a.Now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 		Health: state.HealthPolicyOf(node), Disks: layout,
 		Wipe: a.WipeOrder(state, node.Name), BMC: bmc,
 		ContainerStorage: node.ContainerStorage,

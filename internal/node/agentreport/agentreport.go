@@ -108,11 +108,14 @@ func newUndrain(state fleet.State, b fleet.Boot) *string {
 	if !isStuck && !isWithdrawn && !b.Draining {
 		return nil
 	}
-	n, err := state.Resolve(b.Node)
-	if err != nil {
+	n, exists := state.Node(b.Node)
+	switch {
+	case !exists:
 		return nil
+	case isWithdrawn || b.Draining:
+		return new(state.DrainingOf(n).Undrain)
 	}
-	return &n.Undrain
+	return new(state.BootUndrainOf(n))
 }
 
 // Wake asks the agent of a boot for a report or a reboot. The datagram may be lost.

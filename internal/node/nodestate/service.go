@@ -45,8 +45,8 @@ func IsDrained(state fleet.State, node string, b fleet.Boot, jobs scheduler.Node
 	if b.Health.Withdrawal == fleet.WithdrawalDrained {
 		return true
 	}
-	n, _ := state.Resolver()(node)
-	return n.Drain == ""
+	n, _ := state.Node(node)
+	return state.DrainingOf(n).Drain == ""
 }
 
 // service returns Liveness.Service of a node.
