@@ -54,6 +54,9 @@ func (t Taint) String() string { return strings.TrimSuffix(t.Key+"="+t.Value, "=
 // Replaces reports whether a Node cannot have both taints.
 func (t Taint) Replaces(other Taint) bool { return t.Key == other.Key && t.Effect == other.Effect }
 
+// Evicts reports whether Kubernetes deletes the running pods that do not tolerate the taint.
+func (t Taint) Evicts() bool { return t.Effect == "NoExecute" }
+
 // HasOverlay reports whether a resolved node has the overlay that makes it a worker.
 func HasOverlay(s fleet.Settings) bool {
 	return slices.Contains(s.SystemOverlays, fleet.KubernetesOverlay) ||

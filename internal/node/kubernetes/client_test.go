@@ -38,7 +38,7 @@ func TestEveryKindOfRequestIsRepeatedWhileTheAPIServerIsBusy(t *testing.T) {
 		return err
 	}
 	evict := func(t *testing.T, c *Cluster) error {
-		blockers, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {}})
+		blockers, err := evictAll(t.Context(), c, map[string]scheduler.Node{"n1": {}})
 		if blockers["n1"].Refused {
 			t.Errorf("got %+v, although nobody has refused the eviction", blockers)
 		}

@@ -19,6 +19,9 @@ import (
 // evictionTime is how long one round begins further evictions. The next round goes on with the pods that are left.
 const evictionTime = 15 * time.Second
 
+// unfinishedJobs is the Blocker.Cause of a pod that is left to end by itself.
+const unfinishedJobs = "jobs have not finished"
+
 // A pod is the part of a Pod that this package reads.
 type pod struct {
 	Metadata struct {
@@ -27,8 +30,9 @@ type pod struct {
 		OwnerReferences   []owner
 	}
 	Spec struct {
-		Tolerations []toleration
-		Volumes     []volume
+		RestartPolicy string
+		Tolerations   []toleration
+		Volumes       []volume
 	}
 	Status struct {
 		Phase      string
@@ -60,6 +64,21 @@ func (p pod) belongsToNode() bool {
 	return isStatic || p.controller().Kind == "DaemonSet"
 }
 
+// isJob reports whether a pod's work is lost if it is evicted. That is so unless a controller keeps it running for
+// ever, as a service. Some operators restart the workers of a job for ever too, so their kinds count as jobs.
+func (p pod) isJob() bool {
+	switch kind := p.controller().Kind; {
+	case p.belongsToNode(), kind == "ReplicaSet", kind == "ReplicationController", kind == "StatefulSet":
+		return false
+	case kind == "", kind == "RayCluster", strings.Contains(kind, "Job"):
+		return true
+	}
+	return p.Spec.RestartPolicy != "Always"
+}
+
+// isRunningJob reports whether a pod is a job whose end has not begun.
+func (p pod) isRunningJob() bool { return p.isJob() && p.Metadata.DeletionTimestamp == "" }
+
 // controller returns the owner that manages a pod, or the zero value.
 func (p pod) controller() owner {
 	for _, o := range p.Metadata.OwnerReferences {
@@ -76,6 +95,8 @@ func (p pod) job(b scheduler.Blocker) scheduler.Job {
 	job := scheduler.Job{ID: p.String(), Owner: strings.TrimSpace(o.Kind + " " + o.Name), Pod: true}
 	if b.Refused {
 		job.State = "eviction refused"
+	} else if b.Cause == unfinishedJobs {
+		job.State = "not finished"
 	}
 	return job
 }
@@ -95,32 +116,45 @@ func (p pod) budgetKey() string {
 
 // Evict implements scheduler.Evicter. It evicts the pods of one Node after another, so that a tight budget empties
 // some Nodes instead of taking one pod from each.
-func (c *Cluster) Evict(ctx context.Context, nodes map[string]scheduler.Node) (map[string]scheduler.Blocker, error) {
+func (c *Cluster) Evict(
+	ctx context.Context, nodes map[string]scheduler.Node, turns map[string]scheduler.Turn,
+) (map[string]scheduler.Blocker, error) {
 	c.left = map[string][]scheduler.Job{}
 	api, err := c.connect()
 	if err != nil {
 		return nil, err
 	}
-	names, pods := slices.Sorted(maps.Keys(nodes)), make([][]pod, len(nodes))
-	err = eachNode(ctx, names, func(ctx context.Context, i int) (err error) {
-		pods[i], err = list[pod](ctx, api, "/api/v1/pods", "spec.nodeName="+names[i])
-		pods[i] = slices.DeleteFunc(pods[i], pod.hasFinished)
-		return err
-	})
+	names := slices.Sorted(maps.Keys(nodes))
+	pods, err := unfinishedPods(ctx, api, names)
 	if err != nil {
 		return nil, err
 	}
 	c.rememberFirstPods(names, pods)
 	e := evictions{api: api, until: time.Now().Add(evictionTime), refused: map[string]scheduler.Blocker{}}
+	for i, name := range names {
+		if t := turns[name]; t.EmptiesAll && !t.EndsJobs && !nodes[name].Lost {
+			e.keepsServices = e.keepsServices || slices.ContainsFunc(pods[i], pod.isRunningJob)
+		}
+	}
 	blockers := map[string]scheduler.Blocker{}
 	for i, name := range names {
-		if b, left, err := e.empty(ctx, nodes[name], pods[i], c.firstPods[name]); err != nil {
+		if b, left, err := e.empty(ctx, nodes[name], turns[name], pods[i], c.firstPods[name]); err != nil {
 			return nil, err
 		} else if b != (scheduler.Blocker{}) {
 			blockers[name], c.left[name] = b, left
 		}
 	}
 	return blockers, nil
+}
+
+// unfinishedPods returns the pods of each of some Nodes.
+func unfinishedPods(ctx context.Context, api *client, names []string) ([][]pod, error) {
+	pods := make([][]pod, len(names))
+	return pods, eachNode(ctx, names, func(ctx context.Context, i int) (err error) {
+		pods[i], err = list[pod](ctx, api, "/api/v1/pods", "spec.nodeName="+names[i])
+		pods[i] = slices.DeleteFunc(pods[i], pod.hasFinished)
+		return err
+	})
 }
 
 // Jobs implements scheduler.JobLister. It must not be called while Evict runs.
@@ -144,23 +178,28 @@ type evictions struct {
 	api     *client
 	until   time.Time
 	refused map[string]scheduler.Blocker // by budgetKey, so that a budget is asked once for a thousand pods
+
+	// keepsServices is set while a stop of the cluster waits for a job. An evicted service would find no other Node,
+	// and the job may need it, as it needs DNS or its storage.
+	keepsServices bool
 }
 
 // empty evicts the pods of a node, and returns the zero Blocker if none is left. A pod that tolerates the cordon may be
 // replaced on the same node again and again. So, like kubectl drain, it evicts only the first of those.
 func (e *evictions) empty(
-	ctx context.Context, n scheduler.Node, pods []pod, first []string,
+	ctx context.Context, n scheduler.Node, turn scheduler.Turn, pods []pod, first []string,
 ) (blocker scheduler.Blocker, left []scheduler.Job, _ error) {
 	unmounts := n.Mounts && !n.Lost
 	for _, p := range pods {
-		if p.belongsToNode() || p.toleratesCordon() && !slices.Contains(first, p.Metadata.UID) {
+		isAwaited := p.isRunningJob() && !turn.EndsJobs
+		if p.belongsToNode() || !isAwaited && p.toleratesCordon() && !slices.Contains(first, p.Metadata.UID) {
 			unmounts = unmounts && !p.mayAttach()
 			continue
 		}
 		if p.Metadata.DeletionTimestamp != "" && n.Lost { // no kubelet would ever confirm its end
 			continue
 		}
-		b, err := e.evict(ctx, p)
+		b, err := e.evict(ctx, p, isAwaited)
 		if err != nil {
 			return b, nil, err
 		}
@@ -175,10 +214,17 @@ func (e *evictions) empty(
 	return blocker, left, nil
 }
 
-// evict asks for the eviction of a pod, and returns why it is still on its Node.
-func (e *evictions) evict(ctx context.Context, p pod) (scheduler.Blocker, error) {
+// evict asks for the eviction of a pod unless the drain waits for its end, and returns why it is still on its Node.
+func (e *evictions) evict(ctx context.Context, p pod, isAwaited bool) (scheduler.Blocker, error) {
 	b := scheduler.Blocker{Pod: p.String(), Cause: "termination is under way"}
-	if p.Metadata.DeletionTimestamp != "" {
+	switch {
+	case p.Metadata.DeletionTimestamp != "":
+		return b, nil
+	case isAwaited:
+		b.Cause = unfinishedJobs
+		return b, nil
+	case e.keepsServices:
+		b.Cause = "services stay until all jobs have finished"
 		return b, nil
 	}
 	if like, known := e.refused[p.budgetKey()]; known {

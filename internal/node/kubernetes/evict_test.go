@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -20,6 +21,86 @@ func podNamed(name, metadata, fields string) string {
 }
 
 func listOf(items ...string) string { return `200 {"items": [` + strings.Join(items, ",") + "]}" }
+
+// endingJobs returns the turn of n1 in an operation that may evict any pod.
+func endingJobs() map[string]scheduler.Turn { return map[string]scheduler.Turn{"n1": {EndsJobs: true}} }
+
+// evictAll is Evict in an operation that may evict any pod of some nodes.
+func evictAll(ctx context.Context, c *Cluster, nodes map[string]scheduler.Node) (map[string]scheduler.Blocker, error) {
+	turns := map[string]scheduler.Turn{}
+	for name := range nodes {
+		turns[name] = scheduler.Turn{EndsJobs: true}
+	}
+	return c.Evict(ctx, nodes, turns)
+}
+
+// podOf returns the pod a, with the kind of its controller and the fields of its spec.
+func podOf(kind, spec string) string {
+	owner := fmt.Sprintf(`, "ownerReferences": [{"kind": %q, "name": "x", "controller": %t}]`, kind, kind != "")
+	return podNamed("a", owner, `, "spec": {`+spec+`}`)
+}
+
+func TestADrainWaitsForJobsUnlessItMayEndThem(t *testing.T) {
+	const always, never = `"restartPolicy": "Always"`, `"restartPolicy": "Never"`
+	const waits, evicts, leaves = "waits", "evicts", "leaves"
+	static := podNamed("a", `, "annotations": {"kubernetes.io/config.mirror": "x"}`, "")
+	for name, c := range map[string]struct{ pod, plain, ending string }{
+		"of a Job, a CronJob or a JobSet": {podOf("Job", never), waits, evicts},
+		"without a controller":            {podOf("", always), waits, evicts},
+		"of an MPIJob":                    {podOf("MPIJob", never), waits, evicts},
+		"of a PyTorchJob that restarts":   {podOf("PyTorchJob", always), waits, evicts},
+		"of a RayCluster":                 {podOf("RayCluster", always), waits, evicts},
+		"a step of a Workflow":            {podOf("Workflow", never), waits, evicts},
+		"an executor of Spark":            {podOf("Pod", `"restartPolicy": "OnFailure"`), waits, evicts},
+		"a job that tolerates the cordon": {podOf("Job", `"tolerations": [{"operator": "Exists"}]`), waits, leaves},
+		"of a Deployment":                 {podOf("ReplicaSet", always), evicts, evicts},
+		"of a StatefulSet":                {podOf("StatefulSet", always), evicts, evicts},
+		"a service of an operator":        {podOf("StrimziPodSet", always), evicts, evicts},
+		"of a DaemonSet":                  {podOf("DaemonSet", always), leaves, leaves},
+		"a static one":                    {static, leaves, leaves},
+		"a finished one":                  {podNamed("a", "", `, "status": {"phase": "Succeeded"}`), leaves, leaves},
+	} {
+		answers := script{listPods: {listOf(), listOf(c.pod)}, evictionOf("a"): {"201 {}"}}
+		play(t, name, answers, func(t *testing.T, cluster *Cluster, api *scriptedAPI) {
+			for round, step := range []struct {
+				turns map[string]scheduler.Turn
+				want  string
+			}{{nil, leaves}, {nil, c.plain}, {endingJobs(), c.ending}} {
+				api.asked, api.bodies = nil, nil
+				blockers, err := cluster.Evict(t.Context(), map[string]scheduler.Node{"n1": {}}, step.turns)
+				b, isBusy := blockers["n1"]
+				isNamed := strings.HasSuffix(scheduler.DescribeJobs(cluster.Jobs("n1")), "(not finished)")
+				if err != nil || b.Refused || isBusy != (step.want != leaves) || isNamed != (step.want == waits) ||
+					(len(api.requests("POST")) > 0) != (step.want == evicts) {
+					t.Errorf("round %d: got %+v, %v and %q, want that it %s", round, b, err, api.asked, step.want)
+				}
+			}
+		})
+	}
+}
+
+func TestAStopOfTheClusterKeepsServicesForItsJobs(t *testing.T) {
+	job := strings.Replace(podOf("Job", ""), `"name": "a"`, `"name": "train"`, 1)
+	for name, c := range map[string]struct {
+		turn      scheduler.Turn
+		lost      bool
+		evictions int
+	}{
+		"a rollout":             {scheduler.Turn{}, false, 1},
+		"a stop":                {scheduler.Turn{EmptiesAll: true}, false, 0},
+		"a job on a lost Node":  {scheduler.Turn{EmptiesAll: true}, true, 1},
+		"a stop that ends jobs": {scheduler.Turn{EmptiesAll: true, EndsJobs: true}, false, 2},
+	} {
+		answers := script{listPods: {listOf(podOf("ReplicaSet", ""), job)}}
+		play(t, name, answers, func(t *testing.T, cluster *Cluster, api *scriptedAPI) {
+			nodes := map[string]scheduler.Node{"n1": {Lost: c.lost}}
+			blockers, err := cluster.Evict(t.Context(), nodes, map[string]scheduler.Turn{"n1": c.turn})
+			if got := api.requests("POST"); err != nil || len(got) != c.evictions || blockers["n1"].Refused {
+				t.Errorf("got %q, %+v, %v, want %d evictions", got, blockers, err, c.evictions)
+			}
+		})
+	}
+}
 
 func TestWhichPodsADrainEvicts(t *testing.T) {
 	owned := func(kind string, controller bool) string {
@@ -52,7 +133,7 @@ func TestWhichPodsADrainEvicts(t *testing.T) {
 				want  int
 			}{{n1, 0}, {n1, c.later}, {nil, 0}, {n1, c.first}, {n1, c.first}} {
 				api.asked, api.bodies = nil, nil
-				_, err := cluster.Evict(t.Context(), step.nodes)
+				_, err := cluster.Evict(t.Context(), step.nodes, endingJobs())
 				got := api.requests("POST")
 				if err != nil || len(got) != step.want ||
 					strings.Count(fmt.Sprint(got), `{"uid":"uid-a"}`) != step.want {
@@ -84,7 +165,7 @@ func TestNodeIsHeldUpByThePodThatMattersMost(t *testing.T) {
 		pods := listOf(podNamed("a", `, "labels": {"app": "a"}`, ""), podNamed("b", "", ""))
 		answers := script{listPods: {pods}, evictionOf("a"): {c.a}, evictionOf("b"): {c.b}}
 		play(t, name, answers, func(t *testing.T, cluster *Cluster, _ *scriptedAPI) {
-			blockers, err := cluster.Evict(t.Context(), map[string]scheduler.Node{"n1": {Mounts: true}})
+			blockers, err := cluster.Evict(t.Context(), map[string]scheduler.Node{"n1": {Mounts: true}}, endingJobs())
 			if got := blockers["n1"]; err != nil || got.Pod != c.pod || got.Cause != c.cause ||
 				got.Refused != c.refused || (got.Obstacle != "") != c.obstacle {
 				t.Errorf("got %+v, %v, want %+v", got, err, c)
@@ -100,7 +181,7 @@ func TestEvictionThatFailsIsNoRefusal(t *testing.T) {
 	} {
 		answers := script{listPods: {listOf(podNamed("a", "", ""))}, evictionOf("a"): {answer}}
 		play(t, answer, answers, func(t *testing.T, c *Cluster, _ *scriptedAPI) {
-			_, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {Lost: true}})
+			_, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {Lost: true}}, endingJobs())
 			checkOutcome(t, err, want)
 		})
 	}
@@ -108,7 +189,7 @@ func TestEvictionThatFailsIsNoRefusal(t *testing.T) {
 
 func TestRoundThatHasUsedItsTimeEvictsNoMore(t *testing.T) {
 	e := evictions{until: time.Now().Add(-time.Second)}
-	got, err := e.evict(t.Context(), decode[pod](t, podNamed("a", "", "")))
+	got, err := e.evict(t.Context(), decode[pod](t, podNamed("a", "", "")), false)
 	if want := (scheduler.Blocker{Pod: "shop/a", Cause: "other pods are evicted first"}); err != nil || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
@@ -125,7 +206,7 @@ func TestPodsThatAreLeftAreNamedWithTheirOwners(t *testing.T) {
 	}
 	play(t, "two rounds", answers, func(t *testing.T, c *Cluster, _ *scriptedAPI) {
 		for _, want := range []string{"pod shop/b of ReplicaSet web (eviction refused), pod shop/a", ""} {
-			_, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {}})
+			_, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {}}, endingJobs())
 			if got := scheduler.DescribeJobs(c.Jobs("n1")); err != nil || got != want {
 				t.Errorf("got %q, %v, want %q", got, err, want)
 			}

@@ -114,7 +114,7 @@ func TestAnswerThatIsNoListIsNotTakenForAnEmptyOne(t *testing.T) {
 			w.WriteHeader(answer.code)
 			_, _ = fmt.Fprint(w, answer.body)
 		})
-		_, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {}})
+		_, err := evictAll(t.Context(), c, map[string]scheduler.Node{"n1": {}})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: got %v, want %q", answer, err, want)
 		}
@@ -132,7 +132,7 @@ func TestBudgetIsAskedOnceForPodsThatAreAlike(t *testing.T) {
 		w.WriteHeader(http.StatusTooManyRequests)
 		_, _ = fmt.Fprint(w, `{"kind": "Status", "details": {"causes": [{"reason": "DisruptionBudget", "message": "web"}]}}`)
 	})
-	got, err := c.Evict(t.Context(), map[string]scheduler.Node{"n1": {}, "n2": {}})
+	got, err := evictAll(t.Context(), c, map[string]scheduler.Node{"n1": {}, "n2": {}})
 	want := scheduler.Blocker{Pod: "shop/web", Cause: "web", Refused: true}
 	if err != nil || got["n1"] != want || got["n2"] != want || evictions.Load() != 1 {
 		t.Errorf("got %+v, %v after %d requests, want %+v twice after one", got, err, evictions.Load(), want)
@@ -145,7 +145,7 @@ func TestTerminatingPodHoldsUpOnlyANodeWithAKubelet(t *testing.T) {
 			{"metadata": {"name": "job"}, "status": {"phase": "Succeeded"}},
 			{"metadata": {"name": "static", "annotations": {"kubernetes.io/config.mirror": "1"}}}]}`)
 	})
-	got, err := c.Evict(t.Context(), map[string]scheduler.Node{"live": {}, "lost": {Lost: true}})
+	got, err := evictAll(t.Context(), c, map[string]scheduler.Node{"live": {}, "lost": {Lost: true}})
 	if err != nil || len(got) != 1 || got["live"].Pod != "/web" {
 		t.Errorf("got %+v, %v, want only the pod web on the live node", got, err)
 	}
@@ -163,7 +163,8 @@ func TestDrainWaitsUntilVolumesAreUnmounted(t *testing.T) {
 	mounting := decode[node](t, `{"status": {"volumesInUse": ["kubernetes.io/csi/disk"]}}`).view()
 	lost := mounting
 	lost.Lost = true
-	got, err := c.Evict(t.Context(), map[string]scheduler.Node{"mounting": mounting, "daemon": mounting, "lost": lost})
+	nodes := map[string]scheduler.Node{"mounting": mounting, "daemon": mounting, "lost": lost}
+	got, err := evictAll(t.Context(), c, nodes)
 	if _, waits := got["mounting"]; err != nil || len(got) != 1 || !waits {
 		t.Errorf("got %+v, %v, want a wait only for the node that is going to unmount its volume", got, err)
 	}

@@ -39,10 +39,11 @@ func (c *Cluster) KeepLabels(ctx context.Context, logger *slog.Logger) {
 	var last time.Time
 	for failure := ""; retry.Sleep(ctx, labelDelay) == nil; {
 		state := c.state()
-		if _, err := state.Kubernetes(); err != nil || state.LastChange() == revision && time.Since(last) < labelInterval {
+		latest := max(state.LastChange(), state.LastStep()) // a taint may wait for a drain
+		if _, err := state.Kubernetes(); err != nil || latest == revision && time.Since(last) < labelInterval {
 			continue
 		}
-		revision, last = state.LastChange(), time.Now()
+		revision, last = latest, time.Now()
 		if err := c.Label(ctx, state); err == nil {
 			failure = ""
 		} else if err.Error() != failure && ctx.Err() == nil {
@@ -52,7 +53,8 @@ func (c *Cluster) KeepLabels(ctx context.Context, logger *slog.Logger) {
 	}
 }
 
-// Label gives the Nodes of the workers of a state their labels and taints.
+// Label gives the Nodes of the workers of a state their labels and taints. A held node gets a NoExecute taint only
+// while it has no job: a rollout or its rollback moves the hold before the drain, and nobody has accepted that harm.
 func (c *Cluster) Label(ctx context.Context, state fleet.State) error {
 	api, err := c.connect()
 	if err != nil {
@@ -62,19 +64,41 @@ func (c *Cluster) Label(ctx context.Context, state fleet.State) error {
 	if err != nil {
 		return err
 	}
+	hasJobs := map[string]bool{}
 	plan := func(n node) (meta, spec object) {
-		if w, isWorker := kubetags.Of(state, n.Metadata.Name); isWorker && !n.isControlPlane() {
-			return n.planLabels(w)
+		w, isWorker := kubetags.Of(state, n.Metadata.Name)
+		if !isWorker || n.isControlPlane() {
+			return nil, nil
 		}
-		return nil, nil
+		if hasJobs[n.Metadata.Name] {
+			w.Taints = slices.DeleteFunc(w.Taints, n.wouldEvict)
+		}
+		return n.planLabels(w)
 	}
-	var outdated []string
+	var outdated, held []string
 	for _, n := range all {
-		if meta, _ := plan(n); meta != nil {
-			outdated = append(outdated, n.Metadata.Name)
+		name := n.Metadata.Name
+		if meta, _ := plan(n); meta == nil {
+			continue
 		}
+		outdated = append(outdated, name)
+		if w, _ := kubetags.Of(state, name); state.HeldAt(name) != 0 && slices.ContainsFunc(w.Taints, n.wouldEvict) {
+			held = append(held, name)
+		}
+	}
+	pods, err := unfinishedPods(ctx, api, held)
+	if err != nil {
+		return err
+	}
+	for i, name := range held {
+		hasJobs[name] = slices.ContainsFunc(pods[i], pod.isJob)
 	}
 	return c.update(ctx, outdated, plan)
+}
+
+// wouldEvict reports whether a taint deletes pods, and Samara has not given it to the Node yet.
+func (n node) wouldEvict(t kubetags.Taint) bool {
+	return t.Evicts() && !slices.Contains(strings.Fields(n.Metadata.Annotations[taintsAnnotation]), t.String())
 }
 
 // planLabels returns the patch that gives a Node the labels and taints of a worker, or nil if it has them. A taint is

@@ -94,3 +94,28 @@ func TestLabelsAreKeptEachMinuteAndAfterAChangeAndEachFailureIsLoggedOnce(t *tes
 		expect(labelInterval, 5, 3)
 	})
 }
+
+func TestAHeldNodeGetsATaintThatEvictsOnlyWithoutJobs(t *testing.T) {
+	for name, c := range map[string]struct {
+		held   bool
+		pod    string
+		taints bool
+	}{
+		"held, with a job":     {true, podOf("Job", ""), false},
+		"held, with a service": {true, podOf("ReplicaSet", ""), true},
+		"after an edit":        {false, podOf("Job", ""), true},
+	} {
+		const n1 = `{"metadata": {"name": "n1"}}`
+		answers := script{listAll: {listOf(n1)}, getN1: {"200 " + n1}, patchN1: {"200 {}"}, listPods: {listOf(c.pod)}}
+		play(t, name, answers, func(t *testing.T, cluster *Cluster, api *scriptedAPI) {
+			worker := kubeadmWorker("n1")
+			worker.Tags = map[string]string{"kubernetes_taints": "a:NoExecute b:NoSchedule"}
+			change(t, cluster, fleet.Put(worker), fleet.HoldNodes{Names: []string{"n1"}, Hold: c.held})
+			err := cluster.Label(t.Context(), cluster.state())
+			got := strings.Join(api.requests("PATCH"), "")
+			if err != nil || !strings.Contains(got, "NoSchedule") || strings.Contains(got, "NoExecute") != c.taints {
+				t.Errorf("got %s, %v, want the taint: %v", got, err, c.taints)
+			}
+		})
+	}
+}

@@ -157,7 +157,7 @@ func TestNothingIsKnownWithoutAnAPIServer(t *testing.T) {
 	} {
 		ctx := t.Context()
 		_, nodes := c.Nodes(ctx)
-		_, evict := c.Evict(ctx, map[string]scheduler.Node{"n1": {}})
+		_, evict := evictAll(ctx, c, map[string]scheduler.Node{"n1": {}})
 		_, status := c.Status(ctx, "n1")
 		_, join := c.Join(ctx, "n1", newRequest(t, x509.CertificateRequest{Subject: kubeletOf("n1")}))
 		for _, err := range []error{nodes, evict, status, join, c.Return(ctx, []string{"n1"}), c.Label(ctx, state),

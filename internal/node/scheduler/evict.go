@@ -14,9 +14,10 @@ import (
 
 // An Evicter is a Scheduler that must be asked to take the jobs off a drained node. Until then, its nodes are Busy.
 type Evicter interface {
-	// Evict takes jobs off drained nodes, as far as the scheduler's own budgets allow. It returns a Blocker for each node
-	// that still has any. Each round calls it with all nodes that are to be emptied, even if there are none.
-	Evict(ctx context.Context, nodes map[string]Node) (map[string]Blocker, error)
+	// Evict takes services off drained nodes, as far as the scheduler's own budgets allow. It ends a node's jobs only
+	// if its Turn says so. It returns a Blocker for each node that still has either. Each round calls it with all nodes
+	// that are to be emptied, even if there are none.
+	Evict(ctx context.Context, nodes map[string]Node, turns map[string]Turn) (map[string]Blocker, error)
 }
 
 // A Blocker is what keeps its node from being empty.
@@ -47,7 +48,7 @@ func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]Turn
 			due[name] = n
 		}
 	}
-	blockers, err := e.Evict(ctx, due)
+	blockers, err := e.Evict(ctx, due, turns)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 // blockedNodes is an Evicter whose nodes keep their Blockers. test/suites/kubernetes has the real one.
 type blockedNodes map[string]Blocker
 
-func (b blockedNodes) Evict(context.Context, map[string]Node) (map[string]Blocker, error) {
+func (b blockedNodes) Evict(context.Context, map[string]Node, map[string]Turn) (map[string]Blocker, error) {
 	return b, nil
 }
 
@@ -96,7 +96,7 @@ type evictingLab struct {
 	failure error
 }
 
-func (l *evictingLab) Evict(_ context.Context, nodes map[string]Node) (map[string]Blocker, error) {
+func (l *evictingLab) Evict(_ context.Context, nodes map[string]Node, _ map[string]Turn) (map[string]Blocker, error) {
 	_, l.evicted = nodes["n1"]
 	return map[string]Blocker{"n1": {Cause: "volumes"}}, l.failure
 }

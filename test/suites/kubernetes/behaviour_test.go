@@ -43,6 +43,7 @@ func TestKubernetesWithFewNodes(t *testing.T) {
 		{"a node gets a certificate for its own name alone", s.certificateIsBound},
 		{"labels and taints follow the configuration", s.labelsFollow},
 		{"a drain leaves some pods, and names those that it waits for", s.drainNamesPods},
+		{"a drain waits for a Job, unless it may end jobs", s.jobsAreAwaited},
 		{"the cordon of somebody else stays", s.foreignCordonStays},
 		{"a quarantined node is cordoned", func(t *testing.T) { s.quarantineCordons(t, &sick) }},
 		{"nodes that are dead or have never joined are drained", s.absentNodesAreDrained},
@@ -187,18 +188,33 @@ func (s *site) drainNamesPods(t *testing.T) {
 	if got := s.sh(t, "kubectl get pods -l app=agent -o name"); got != daemons {
 		t.Errorf("the pods of the DaemonSet are %s, and were %s", got, daemons)
 	}
-	// A pod that has come while somebody had lifted the cordon is evicted too. It is protected before it gets its Node.
-	s.apply(t, budget("late", "late", 1), `{apiVersion: v1, kind: Pod, metadata: {name: late, labels: {app: late}},
+	// A pod without a controller has come while somebody had lifted the cordon. It is a job, so it may finish.
+	s.apply(t, `{apiVersion: v1, kind: Pod, metadata: {name: late, labels: {app: late}},
   spec: {schedulerName: none, containers: [{name: a, image: a}]}}`)
 	s.sh(t, `kubectl patch pod late --subresource status --patch '`+podStarted+`'
 		printf '%s\n' 'apiVersion: v1' 'kind: Binding' 'metadata: {name: late}' 'target: {name: c0000}' |
 			kubectl create -f -`)
 	s.await(t, "samara maintenance list", "c0000 draining")
-	s.sh(t, "kubectl delete pdb late")
-	s.await(t, "kubectl get pod late", "NotFound")
+	s.want(t, "kubectl get pod late --no-headers", " Running ")
+	s.sh(t, `kubectl patch pod late --subresource status --patch '{"status": {"phase": "Succeeded"}}'`)
 	s.await(t, "samara maintenance list", "c0000 drained")
-	s.sh(t, "samara maintenance end c0000; kubectl delete deployments,daemonsets --all")
+	s.sh(t, "samara maintenance end c0000; kubectl delete pod late; kubectl delete deployments,daemonsets --all")
 	s.want(t, cordons, "^$")
+}
+
+func (s *site) jobsAreAwaited(t *testing.T) {
+	s.apply(t, `{apiVersion: batch/v1, kind: Job, metadata: {name: train}, spec: {backoffLimit: 0, template: {spec: {
+  restartPolicy: Never, nodeSelector: {kubernetes.io/hostname: c0000}, containers: [{name: a, image: a}]}}}}`)
+	const running = "kubectl get pods -l job-name=train --field-selector status.phase=Running -o name | wc -l"
+	s.await(t, running, "^1$")
+	s.want(t, "samara node set c0000 --tag kubernetes_taints=a:NoExecute", "deletes the pods on c0000")
+	s.sh(t, "samara reboot c0000 --drain --yes --detach")
+	s.await(t, "samara operation status", `c0000: pod default/train-\S+ of Job train \(not finished\)`)
+	s.want(t, running, "^1$")
+	s.sh(t, "samara operation abort; samara reboot c0000 --drain --end-jobs --yes")
+	s.want(t, running, "^0$")
+	s.sh(t, "kubectl delete job train")
+	s.await(t, cordons, "^$")
 }
 
 func (s *site) foreignCordonStays(t *testing.T) {
