@@ -90,6 +90,10 @@ func (t *turn) followStop(n subject) outcome {
 	if n.stage == fleet.StageOff || t.isLate(n) || n.hung && n.tries > 0 {
 		action = power.Off
 	}
+	keepsPower := action == power.Off && t.protectsFilesystems(n)
+	if keepsPower {
+		action = power.Soft
+	}
 	if o, decides := t.followAgentStop(n); decides {
 		return o
 	}
@@ -113,7 +117,25 @@ func (t *turn) followStop(n subject) outcome {
 	if !awaitsAgent && !n.goingOff {
 		t.noteRefusal(n, "off")
 	}
+	if keepsPower {
+		t.troubles.add(n.Name, "the shutdown of {nodes} has not finished, and cutting the power may damage the "+
+			"filesystems that are kept there; to cut it: samara power off NODES", "")
+	}
 	return outcome{}
+}
+
+// protectsFilesystems reports whether a node that does not shut down keeps its power, because it may be writing to a
+// filesystem that outlasts its boot. A stop of the cluster that may end jobs must finish, since a UPS asks for it.
+func (t *turn) protectsFilesystems(n subject) bool {
+	b := n.boot
+	isBooting := b.Node != "" && !b.Reached(fleet.PhaseManifest) ||
+		nodestate.IsAlive(b, t.Now) && !b.Reached(fleet.PhaseSwitched)
+	if n.stage == fleet.StageOff || t.kind.stopsCluster && t.one.EndJobs || isBooting || !b.Panicked.IsZero() {
+		return false
+	}
+	return slices.ContainsFunc(n.DiskLayout().Filesystems, func(f fleet.Filesystem) bool {
+		return f.Format != "swap" && (f.Wipe == nil || !*f.Wipe)
+	})
 }
 
 // drainedForStop returns complete unless a node may have got jobs since its stage of the drain.

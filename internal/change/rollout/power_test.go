@@ -1,6 +1,14 @@
 package rollout
 
-import "testing"
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+)
 
 func TestAMachineIsShutDownBeforeItsPowerIsCut(t *testing.T) {
 	play(t, nextTurn, `
@@ -23,6 +31,67 @@ func TestAMachineIsShutDownBeforeItsPowerIsCut(t *testing.T) {
 			after 16s 16s 1s => c1 fails: it cannot be switched off: 500 | done
 		power-off stages=off, in off, answer state=on error=500, after 1s => obstacle: *
 	`)
+}
+
+func TestKeptFilesystemsKeepAMachineOn(t *testing.T) {
+	play(t, nextTurn, `
+		set scratch=nvme, power-off, in shutdown, answer state=on error=slow:
+			after 10m => soft c1
+			after 10m1s => soft c1 | obstacle: the shutdown of c1 has not finished, * samara power off NODES
+			dies, turn => soft c1 | obstacle: the shutdown of c1 *
+			at kernel, after 10m1s => off c1
+			after 10m1s, answer, after 1s => c1 to done | done
+		set scratch=nvme, power-off stages=off, in off => off c1
+	`)
+}
+
+func TestOnlyAStopThatEndsJobsCutsThePowerOfKeptFilesystems(t *testing.T) {
+	ending := fleet.Schedule{Deadline: time.Second, EndJobs: true}
+	stop := OperationRequest{Purpose: fleet.PurposeClusterStop}
+	ups := OperationRequest{Purpose: fleet.PurposeClusterStop, Schedule: ending}
+	repair := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "fan", Power: power.Off}
+	urgentRepair := repair
+	urgentRepair.Schedule = ending
+	scratch := fleet.Settings{Scratch: "nvme"}
+	data := fleet.Settings{Filesystems: []fleet.Filesystem{{Device: "/dev/sda1", Format: "xfs", Path: "/data"}}}
+	for name, c := range map[string]struct {
+		disks fleet.Settings
+		q     OperationRequest
+		cuts  bool
+	}{
+		"a stop with scratch":      {scratch, stop, false},
+		"a stop with a filesystem": {data, stop, false},
+		"a maintenance":            {data, repair, false},
+		"one that ends jobs":       {data, urgentRepair, false},
+		"a stop that ends jobs":    {data, ups, true},
+		"no disks":                 {fleet.Settings{}, stop, true},
+		"wiped scratch and swap":   {fleet.Settings{Scratch: "nvme", ScratchWipe: new(true), Swap: "1GiB"}, stop, true},
+		"encrypted scratch":        {fleet.Settings{Scratch: "nvme", EncryptDisks: new(true)}, stop, true},
+	} {
+		l := newStageLab(t, fleet.Settings{}, c.disks, fleet.Limits{})
+		l.answers = map[string]power.Result{"soft c1": {State: power.StateOn, Error: "it is still on"}}
+		l.start("off", c.q, "c1")
+		l.pass(2 * DefaultStopTimeout)
+		v := l.view("off")
+		cuts, explains := slices.Contains(l.asked, "off c1"), strings.Contains(v.Obstacle, "samara power off")
+		if cuts != c.cuts || (v.State == fleet.RolloutDone) != c.cuts || explains == c.cuts {
+			t.Errorf("%s: cuts the power: %v, and is %s with %q", name, cuts, v.State, v.Obstacle)
+		}
+	}
+}
+
+func TestAStopThatEndsJobsGoesOnWithoutAMachineThatStaysOn(t *testing.T) {
+	for schedule, want := range map[fleet.Schedule]fleet.RolloutState{
+		{}: fleet.RolloutRunning, {Deadline: time.Second, EndJobs: true}: fleet.RolloutDone,
+	} {
+		l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{})
+		l.answers = map[string]power.Result{"soft c1": {Error: "500"}, "off c1": {Error: "500"}}
+		l.start("stop", OperationRequest{Purpose: fleet.PurposeClusterStop, Schedule: schedule})
+		l.pass(2 * DefaultStopTimeout)
+		if v := l.view("stop"); v.State != want || slices.Contains(l.asked, "soft s1") != schedule.EndJobs {
+			t.Errorf("%+v: the stop is %s after %q, want it %s", schedule, v.State, l.asked, want)
+		}
+	}
 }
 
 func TestTheAgentShutsDownAMachineWhoseBMCFails(t *testing.T) {
