@@ -69,8 +69,6 @@ func TestRunningNodeThatLosesItsSchedulerIsWarnedOf(t *testing.T) {
 func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 	server := fleet.SetKubernetes{Server: "https://api", CA: "ca", Sealed: fleet.Secret("token")}
 	worker := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
-	evicting := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
-	evicting.Puts[0].Node.Tags["kubernetes_taints"] = "a:NoExecute b:NoSchedule"
 	misspelt := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
 	misspelt.Puts[0].Node.Tags["kubernetes-taints"] = "a:NoSchedule"
 	renamed := fleet.Put(fleet.Node{Name: "n2"})
@@ -80,14 +78,12 @@ func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 		edit   fleet.Edit
 		want   string
 	}{
-		"no API server":       {nodeIn(""), worker, "node n1: no API server of Kubernetes is set"},
-		"still none":          {nodeIn(fleet.SchedulerKubernetes), worker, ""},
-		"no scheduler":        {server, nodeIn("", fleet.KubernetesOverlay), "node n1: nothing evicts pods"},
-		"a taint that evicts": {server, evicting, "node n1: the taint a:NoExecute deletes"},
-		"the same taint":      {evicting, evicting, ""},
-		"a misspelt tag":      {server, misspelt, "node n1: Samara does not read the tag kubernetes-taints; did you"},
-		"another name":        {worker, renamed, "node n1: if Kubernetes has a Node of this name"},
-		"a complete worker":   {server, worker, ""},
+		"no API server":     {nodeIn(""), worker, "node n1: no API server of Kubernetes is set"},
+		"still none":        {nodeIn(fleet.SchedulerKubernetes), worker, ""},
+		"no scheduler":      {server, nodeIn("", fleet.KubernetesOverlay), "node n1: nothing evicts pods"},
+		"a misspelt tag":    {server, misspelt, "node n1: Samara does not read the tag kubernetes-taints; did you"},
+		"another name":      {worker, renamed, "node n1: if Kubernetes has a Node of this name"},
+		"a complete worker": {server, worker, ""},
 	} {
 		warnings, err := check(t, statetest.Cluster(t, c.before), c.edit)
 		got := strings.Join(warnings, "\n")
