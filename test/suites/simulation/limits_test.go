@@ -174,6 +174,7 @@ func (w *world) checkStop(m *machine, o *order) {
 	running := w.machinesWith(func(other *machine) bool {
 		stage := now.Progress[other.name].Stage
 		gaveUp := stage == fleet.StageSkipped || stage == fleet.StageFailed && (!other.runs() || o.looksDown(other))
+		gaveUp = gaveUp || stage == fleet.StageFailed && now.Purpose == fleet.PurposeClusterStop && now.EndJobs
 		restarted := stage == fleet.StageDone && other.switchedOff > w.waves[o.Name][0]
 		// As in checkDone. It has left its file servers, and no BMC can tell that its shutdown hangs.
 		hangs := stage == fleet.StageDone && other.powered && !other.runs() && other.present().powersOff &&
