@@ -211,9 +211,9 @@ func (s *site) jobsAreAwaited(t *testing.T) {
 	s.sh(t, "samara reboot c0000 --drain --yes --detach")
 	s.await(t, "samara operation status", `c0000: pod default/train-\S+ of Job train \(not finished\)`)
 	s.want(t, running, "^1$")
-	s.sh(t, "samara operation abort; samara reboot c0000 --drain --end-jobs --yes")
+	s.sh(t, "samara operation abort; samara maintenance start c0000 -m fans --deadline 1m --end-jobs --yes")
 	s.want(t, running, "^0$")
-	s.sh(t, "kubectl delete job train")
+	s.sh(t, "samara maintenance end c0000; kubectl delete job train")
 	s.await(t, cordons, "^$")
 }
 
