@@ -84,6 +84,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 		warnOfNodeSecrets,
 		ifNodesChange(c.warnOfRevoked),
 		ifNodesChange(c.checkMoves),
+		ifNodesChange(c.checkTaints),
 		ifNodesChange(c.warnOfModules),
 		c.proveHeldFiles,
 		c.proveFiles,
@@ -100,7 +101,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 	case fleet.HoldNodes:
 		return []check{func(ctx context.Context, change rules.Change) ([]string, error) {
 			change.Nodes = command.Names
-			return c.checkMoves(ctx, change)
+			return run(ctx, change, c.checkMoves, c.checkTaints)
 		}}
 	case fleet.EnableDisks:
 		if command.Enabled { // nothing may stop somebody from switching disks off
@@ -185,7 +186,8 @@ func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet
 	c.reboots = true
 	names := slices.Concat(plan.Waves...)
 	if plan.Image.IsZero() {
-		return c.warnOfSecureBoot(ctx, rules.Change{Before: state, After: state, Nodes: names})
+		change := rules.Change{Before: state, After: state, Nodes: names}
+		return run(ctx, change, c.warnOfSecureBoot, c.checkRefreshTaints(plan))
 	}
 	var nodes []fleet.Node
 	for _, name := range names {

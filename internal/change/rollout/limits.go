@@ -149,7 +149,9 @@ func (l *limits) stillRunning(one fleet.Rollout, dependents *group) []*member {
 	if _, known := l.running[key]; !known {
 		l.running[key] = slices.DeleteFunc(slices.Clone(dependents.members), func(m *member) bool {
 			p, staged := one.Progress[m.name]
-			return !staged || p.Stage.Ended() && (p.Stage != fleet.StageFailed || !nodestate.IsAlive(l.Latest[m.name], l.Now))
+			mustFinish := KindOf(one).stopsCluster && one.EndJobs // a UPS cannot wait for a person
+			stillRuns := p.Stage == fleet.StageFailed && nodestate.IsAlive(l.Latest[m.name], l.Now)
+			return !staged || p.Stage.Ended() && (!stillRuns || mustFinish)
 		})
 	}
 	return l.running[key]

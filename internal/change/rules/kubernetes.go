@@ -46,8 +46,7 @@ func kubernetesWarnings(c Change) []string {
 
 // hazardsOf returns the warnings about the settings of a resolved node.
 func hazardsOf(s fleet.State, n fleet.Node) (hazards []string) {
-	isWorker := kubetags.HasOverlay(n.Settings)
-	if !isWorker && n.Scheduler != fleet.SchedulerKubernetes {
+	if !kubetags.HasOverlay(n.Settings) && n.Scheduler != fleet.SchedulerKubernetes {
 		return nil
 	}
 	if _, missing := s.Kubernetes(); missing != nil {
@@ -60,13 +59,6 @@ func hazardsOf(s fleet.State, n fleet.Node) (hazards []string) {
 	for tag := range n.Tags {
 		if hint := phrase.Hint(tag, kubetags.Names); hint != "" && !slices.Contains(kubetags.Names, tag) {
 			hazards = append(hazards, "Samara does not read the tag "+tag+hint)
-		}
-	}
-	w, _ := kubetags.Parse(n.Settings) // kubernetesRule reports the faults
-	for _, t := range w.Taints {
-		if isWorker && t.Effect == "NoExecute" {
-			hazards = append(hazards, "the taint "+t.String()+" deletes the pods that do not tolerate it at once, "+
-				"whatever their budgets allow")
 		}
 	}
 	return hazards
