@@ -155,15 +155,18 @@ func (h ClusterHandler) rotateKeys(ctx context.Context, r *Request, body KeyRequ
 
 // rotateHostKeys takes a step in the rotation of the SSH host keys, and returns how far that is.
 func (h ClusterHandler) rotateHostKeys(ctx context.Context, r *Request, body HostKeyRequest) (HostKeyChange, error) {
-	progress, err := h.HostKeys.Progress(ctx, r.State, r.now())
-	if err != nil {
-		return HostKeyChange{}, err
+	cluster, _ := r.State.Cluster()
+	progress := hostkeys.HostKeyProgress{Step: cluster.HostKeyRotation.Step}
+	if body.Step != fleet.HostKeysCancel { // which must work although no files can be rendered with the new seed
+		var err error
+		if progress, err = h.HostKeys.Progress(ctx, r.State, r.now()); err != nil {
+			return HostKeyChange{}, err
+		}
 	}
 	command, warnings, err := h.HostKeys.Plan(progress, body.Step, body.Force)
 	if err != nil || command == nil {
 		return HostKeyChange{Revision: r.State.Revision(), DryRun: r.DryRun, Progress: progress}, err
 	}
-	cluster, _ := r.State.Cluster()
 	unchanged := fleet.Condition{Kind: fleet.ObjectCluster, Revision: cluster.Revision}
 	done, err := h.Changer.propose(ctx, r, EditOptions{}, command, unchanged)
 	if err == nil && !r.DryRun {

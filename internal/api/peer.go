@@ -70,6 +70,8 @@ type Heartbeat struct {
 	Epoch    string        `json:"epoch,omitempty"`
 	EpochAge time.Duration `json:"epoch_age_ns,omitempty"`
 
+	KeyFailure string `json:"key_failure,omitempty"` // why it cannot use the cluster's keys
+
 	SlurmFailure  *string   `json:"slurm_failure,omitempty"`  // see scheduler.SlurmAccess
 	SlurmTokenEnd time.Time `json:"slurm_token_end,omitzero"` // likewise
 

@@ -84,11 +84,12 @@ func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 	get := func() fleet.State { return state }
 	noAddresses := func(string) fleet.Addresses { return nil }
 	nodeOf := func(m fleet.MAC) (string, bool) { n, ok := get().NodeByMAC(m); return n.Name, ok }
+	keys := &keyring{dir: d, state: get}
 	s := &services{
 		journal:  observe.New(nodeOf, now),
-		keys:     &keyring{dir: d},
+		keys:     keys,
 		peers:    new(peers),
-		overlays: overlays.New(overlays.Config{State: get, Blobs: blobs, SealKey: d.sealKey, Addresses: noAddresses}),
+		overlays: overlays.New(overlays.Config{State: get, Blobs: blobs, SealKey: keys.sealKey, Addresses: noAddresses}),
 	}
 	a := &agents.Service{
 		State:            get,

@@ -69,7 +69,7 @@ func (b *backups) Write(ctx context.Context, w io.Writer, blobs bool) error {
 	if !ok {
 		return fmt.Errorf("backup: cluster: %w", fleet.ErrNotFound)
 	}
-	seal, err := b.dir.sealKey()
+	seal, err := b.dir.sealKey(cluster)
 	if err != nil {
 		return fmt.Errorf("backup: %w", err)
 	}

@@ -20,11 +20,16 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
 
-// sealKey returns the key that opens sealed secrets of the state.
-func (d dir) sealKey() ([]byte, error) {
+// sealKey returns the key that opens the sealed secrets of a cluster, once it has opened the key of the CA. No other
+// code reads the file: a secret that is sealed with a damaged key is lost to every controller.
+func (d dir) sealKey(c fleet.Cluster) ([]byte, error) {
 	key, err := os.ReadFile(d.path("keys", "seal.key"))
 	if err != nil {
-		return nil, fmt.Errorf("seal key: %w", err)
+		return nil, fmt.Errorf("seal key: %w; copy it from another controller", err)
+	}
+	if _, err := sealing.Unseal(key, c.CAKey, sealing.AboutCAKey); err != nil {
+		return nil, fmt.Errorf("the cluster's secrets %w: %s is damaged, or is not this cluster's; "+
+			"copy it from another controller", sealing.ErrSealed, d.path("keys", "seal.key"))
 	}
 	return key, nil
 }
@@ -46,14 +51,31 @@ func (d dir) acceptedCAs(c fleet.Cluster) []byte {
 }
 
 // A keyring returns the cluster's certificate authority. It caches the last one: when a cluster is switched on, every node asks for a
-// certificate. Its method is safe for concurrent use.
+// certificate. Its methods are safe for concurrent use.
 type keyring struct {
-	dir dir
+	dir   dir
+	state func() fleet.State
 
 	mu     sync.Mutex
 	sealed fleet.Secret // the CA key in the state that last was opened from
 	cas    []byte       // likewise
 	last   *identity.Authority
+}
+
+// sealKey is dir.sealKey for the present state.
+func (k *keyring) sealKey() ([]byte, error) {
+	cluster, _ := k.state().Cluster()
+	return k.dir.sealKey(cluster)
+}
+
+// check returns why this controller cannot use the keys of a cluster. The cached authority alone would hide damage to
+// the seal key until the next start.
+func (k *keyring) check(c fleet.Cluster) error {
+	if _, err := k.dir.sealKey(c); err != nil {
+		return err
+	}
+	_, err := k.authority(c)
+	return err
 }
 
 func (k *keyring) authority(c fleet.Cluster) (*identity.Authority, error) {
@@ -63,7 +85,7 @@ func (k *keyring) authority(c fleet.Cluster) (*identity.Authority, error) {
 	if k.last != nil && bytes.Equal(k.sealed, c.CAKey) && bytes.Equal(k.cas, cas) {
 		return k.last, nil
 	}
-	key, err := k.dir.sealKey()
+	key, err := k.dir.sealKey(c)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +117,7 @@ func (k *keyring) next(c fleet.Cluster) (next fleet.RotateKeys, err error) {
 	if err != nil {
 		return next, err
 	}
-	sealKey, err := k.dir.sealKey()
+	sealKey, err := k.dir.sealKey(c)
 	if err != nil {
 		return next, err
 	}
@@ -109,7 +131,7 @@ func (k *keyring) next(c fleet.Cluster) (next fleet.RotateKeys, err error) {
 
 // newHostKeySeed creates a seed for the SSH host keys of nodes, and seals it.
 func (k *keyring) newHostKeySeed() (fleet.Secret, error) {
-	sealKey, err := k.dir.sealKey()
+	sealKey, err := k.sealKey()
 	if err != nil {
 		return nil, err
 	}

@@ -35,7 +35,7 @@ type DashboardConfig struct {
 func (s *services) openDashboard(fleet.Cluster) error {
 	c := s.Dashboard
 	s.sessions = session.NewIssuer(s.me.ID, s.sessionKey)
-	s.sso = sso.NewClient(s.dir.sealKey, time.Now)
+	s.sso = sso.NewClient(s.keys.sealKey, time.Now)
 	s.followSessions()
 	if c.Off {
 		return nil
@@ -80,7 +80,7 @@ func (s *services) openDashboard(fleet.Cluster) error {
 
 // sessionKey returns the key that signs sessions. No backup has it, and a rotation of the cluster's keys replaces it.
 func (s *services) sessionKey() ([]byte, error) {
-	seal, err := s.dir.sealKey()
+	seal, err := s.keys.sealKey()
 	if err != nil {
 		return nil, err
 	}

@@ -99,7 +99,7 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 		Kubernetes: h.kube.Health(),
 	}
 	if cluster, ok := state.Cluster(); ok {
-		_, self.Authority = h.keys.authority(cluster)
+		self.Authority = h.keys.check(cluster)
 	}
 	self.Unreachable = h.addresses.Unreachable(h.peers.live())
 	self.Addresses, self.Ports = h.addresses.Own()
@@ -135,6 +135,10 @@ func (h *health) heartbeat() api.Heartbeat {
 	if own, err := h.dir.certificate(); err == nil { // if not, no other controller can connect
 		ca = identity.IssuerID(own.Leaf)
 	}
+	keyFailure := ""
+	if err := h.keys.check(cluster); err != nil {
+		keyFailure = err.Error()
+	}
 	epoch, age := h.peers.epoch.Read()
 	scheduled := h.rollouts.Scheduled()
 	return api.Heartbeat{
@@ -144,7 +148,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
 		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age,
 		Waits: scheduled.Waits, Jobs: scheduled.Report, Schedulers: scheduled.Statuses, SlurmFailure: h.slurm.Failure(),
-		SlurmTokenEnd: h.slurm.TokenEnd(),
+		SlurmTokenEnd: h.slurm.TokenEnd(), KeyFailure: keyFailure,
 	}
 }
 

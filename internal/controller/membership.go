@@ -124,6 +124,7 @@ func factsOf(s peerStatus, v api.ControllerView, cluster string) problem.Control
 		BlobsCorrupt: s.Heartbeat.BlobsCorrupt,
 		DiskFree:     v.Disk.Free,
 		DiskSize:     v.Disk.Size,
+		KeyFailure:   s.Heartbeat.KeyFailure,
 		SlurmFailure: s.Heartbeat.SlurmFailure,
 
 		SlurmTokenEnd: s.Heartbeat.SlurmTokenEnd,
@@ -194,7 +195,7 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 	if err != nil {
 		return api.JoinAnswer{}, err
 	}
-	sealKey, err := m.dir.sealKey()
+	sealKey, err := m.dir.sealKey(cluster)
 	if err != nil {
 		return api.JoinAnswer{}, err
 	}

@@ -14,7 +14,7 @@ import (
 
 // openKubernetes creates what talks to the site's API server.
 func (s *services) openKubernetes(fleet.Cluster) error {
-	s.kube = kubernetes.New(s.state, s.dir.sealKey)
+	s.kube = kubernetes.New(s.state, s.keys.sealKey)
 	s.run("probes of Kubernetes", s.kube.Run)
 	s.run("labels in Kubernetes", func(ctx context.Context) error {
 		return machines.WhileLeading(ctx, s.store, func(term context.Context) { s.kube.KeepLabels(term, s.Logger) })

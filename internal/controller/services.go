@@ -87,7 +87,8 @@ type services struct {
 
 // open opens all services and returns what they run. What it opened before an error is closed with the process.
 func (k *core) open(cluster fleet.Cluster) ([]component, error) {
-	s := &services{core: k, state: k.store.State, me: k.self.controller(), enrolled: new(observe.Enrollments), keys: &keyring{dir: k.dir}}
+	s := &services{core: k, state: k.store.State, me: k.self.controller(), enrolled: new(observe.Enrollments)}
+	s.keys = &keyring{dir: k.dir, state: s.state}
 	s.journal = observe.New(func(m fleet.MAC) (string, bool) {
 		n, ok := s.state().NodeByMAC(m)
 		return n.Name, ok
@@ -317,7 +318,7 @@ func (s *services) openOverlays(fleet.Cluster) error {
 		Manager:   s.blobs,
 		Journal:   s.journal,
 		Events:    s.events,
-		SealKey:   s.dir.sealKey,
+		SealKey:   s.keys.sealKey,
 		Addresses: s.addresses.Addresses,
 		Source:    s.addressFor,
 		Live:      s.peers.live,
@@ -348,7 +349,7 @@ func (s *services) openLogs(fleet.Cluster) error {
 func (s *services) openMonitor(fleet.Cluster) error {
 	s.health = &health{services: s, started: time.Now(), servers: s.runProbes()}
 	s.notifier = notify.New(notify.Config{
-		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
+		State: s.state, Log: s.events, SealKey: s.keys.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
 	})
 	s.run("notifications", s.notifier.Run)
 	s.health.probes = prober.New(s.journal, time.Now, rand.Uint64())

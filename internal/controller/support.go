@@ -157,7 +157,7 @@ func (s *services) redact(ctx context.Context, r api.RedactRequest, _ func(api.P
 // credentials of webhooks, of Kubernetes and of single sign-on. The cluster's own keys are never a part of an answer or
 // a log.
 func (s *services) sealedSecrets(state fleet.State) (secrets [][]byte, err error) {
-	key, err := s.dir.sealKey()
+	key, err := s.keys.sealKey()
 	if err != nil {
 		return nil, err
 	}

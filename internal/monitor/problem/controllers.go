@@ -73,6 +73,7 @@ type Controller struct {
 	Stranger    string // why its answer is not that of a member of this cluster
 
 	Suspended    string        // why it cannot write to its disk
+	KeyFailure   string        // why it cannot use the cluster's keys
 	ClockSkew    time.Duration // against the clock of the one that checks
 	BlobsMissing int
 	BlobsCorrupt int
@@ -89,7 +90,7 @@ type controllerCheck func(c Controller, self string) (what, fix string)
 
 // Fault returns the worst that is wrong with c, without its name, or "".
 func (c Controller) Fault(self string) string {
-	for _, check := range []controllerCheck{controllerDown, diskUnwritable, clockSkew, blobsMissing} {
+	for _, check := range []controllerCheck{controllerDown, diskUnwritable, keysUnusable, clockSkew, blobsMissing} {
 		if what, _ := check(c, self); what != "" {
 			return what
 		}
@@ -338,13 +339,23 @@ func imageUnavailable(f Facts) (all []finding) {
 	return all
 }
 
-func noCertificates(f Facts) []finding {
-	if f.Self.Authority == nil {
-		return nil
+const codeNoCertificates Code = "no-certificates"
+
+func keysUnusable(c Controller, _ string) (what, fix string) {
+	if !c.Alive || c.KeyFailure == "" {
+		return "", ""
 	}
-	what := fmt.Sprintf("%s issues no certificates, so that no node can boot from it: %v", f.Self.ID, f.Self.Authority)
-	const fix = "copy keys/seal.key in its directory from another controller, or restore a backup"
-	return report(f.Self.ID, what, fix).of(nil)
+	return "cannot use the cluster's keys, which it needs to boot nodes: " + c.KeyFailure,
+		"copy keys/seal.key in its directory from another controller, or restore a backup"
+}
+
+// noCertificates also finds the problem of other controllers. Only the one that has it records its events.
+func noCertificates(f Facts) []finding {
+	f.Controllers = slices.DeleteFunc(slices.Clone(f.Controllers), func(c Controller) bool { return c.ID == f.Self.ID })
+	if err := f.Self.Authority; err != nil {
+		f.Controllers = append(f.Controllers, Controller{ID: f.Self.ID, Alive: true, KeyFailure: err.Error()})
+	}
+	return controllers(keysUnusable)(f)
 }
 
 func portInUse(f Facts) (all []finding) {

@@ -247,6 +247,8 @@ func records(f Facts) func(key) bool {
 		kind, known := kindsByCode()[k.code] // a later release may have more kinds
 		s := kind.scope
 		switch {
+		case k.code == codeNoCertificates:
+			return k.subject == f.Self.ID
 		case !known || s == onSelf:
 			return known
 		case cutOff && s != byAnswer && k.code != codeNoLeader: // it would undo the events of a leader elsewhere

@@ -91,6 +91,21 @@ func TestAFollowerRecordsOnlyWhatNoOtherControllerFinds(t *testing.T) {
 	w.expect(3, "ready n2", "node-failing began n1")
 }
 
+func TestAllShowAnUnusableKeyAndOnlyItsControllerRecordsIt(t *testing.T) {
+	w := newWatch(t)
+	w.facts.Controllers[1].KeyFailure = "no key"
+	found := Check(w.facts).Problems(Query{})
+	if len(found) != 1 || found[0].Code != codeNoCertificates || found[0].Subject != "head2" {
+		t.Errorf("head1 finds %+v, want no-certificates of head2", found)
+	}
+	if fault := w.facts.Controllers[1].Fault("head1"); !strings.Contains(fault, "no key") {
+		t.Errorf("the list of controllers has %q for head2, want its failure", fault)
+	}
+	w.expect(3)
+	w.facts.Self = Self{ID: "head2", Leader: "head1", Authority: errors.New("no key")}
+	w.expect(3, "no-certificates began")
+}
+
 func TestWhatWasNotSurveyedDoesNotEnd(t *testing.T) {
 	w := newWatch(t)
 	w.facts.Survey.Files = overlay.Findings([]*overlay.Failure{{Node: "n1", Reason: "hunter2", Secret: true}})

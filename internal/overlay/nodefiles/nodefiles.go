@@ -106,6 +106,10 @@ func unsealSeeds(s *overlay.Site, key []byte, c fleet.Cluster) (err error) {
 	s.HostKeySeed = unseal(c.HostKeySeed)
 	if r := c.HostKeyRotation; r.Step != "" {
 		s.RotatingSeeds = [][]byte{unseal(r.OldSeed), unseal(r.NewSeed)}
+		if err != nil && s.RotatingSeeds[0] != nil && r.Step == fleet.HostKeysStart {
+			return fmt.Errorf("the new SSH host keys %w, since a controller with a damaged seal key has made them; "+
+				"to discard them: samara cluster rotate-host-keys --cancel", sealing.ErrSealed)
+		}
 	}
 	if len(c.KubernetesSeed) > 0 {
 		s.KubernetesSeed = unseal(c.KubernetesSeed)

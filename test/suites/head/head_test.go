@@ -285,7 +285,7 @@ func (h *head) damagedKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.killAndServe(t)
-		if out := h.samara(t, "status"); strings.Contains(out, "issues no certificates") != c.reported {
+		if out := h.samara(t, "status"); strings.Contains(out, "cannot use the cluster's keys") != c.reported {
 			t.Errorf("with a key of %d bytes, want it reported %t:\n%s", len(c.key), c.reported, out)
 		}
 	}
