@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -16,62 +17,107 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
+// exitIncomplete is the exit status of a backup that is written and can be restored, but needs attention.
+const exitIncomplete = 4
+
+// An incompleteError says what a backup lacks, or why it has another name.
+type incompleteError string
+
+func (e incompleteError) Error() string { return string(e) }
+
 func newBackup(a *app) *cobra.Command {
 	var blobs bool
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up cluster state to a file",
-		Long: `Back up the state of the cluster to a file with a checksum: nodes, profiles,
-networks, image versions and keys. With --blobs the backup also contains the
-images. Without, you need to import the images again after a restore, or copy
-the blobs of a controller. An existing file is only replaced by a complete
-backup. "-" writes to standard output.
+		Long: `Back up the cluster to a file: nodes, profiles, networks, overlays, keys, and the
+image versions that are current or in use. --blobs includes all image versions,
+and --blobs=false none. "-" writes to standard output. The backup is verified
+before it replaces a file.
+
+If the controller has no quorum or lacks an image, the backup is still written,
+and the exit status is 4. Such a backup replaces no newer or more complete one,
+and no backup replaces that of another cluster. It is then written to
+FILE.extra-1 or a later number, also with the exit status 4.
 
 The backup contains the keys of the cluster: with them, anyone can impersonate
 any of its machines. The file is only readable by its owner. Keep it that way.`,
-		Example: `  samara backup /srv/backup/samara-$(date +%F)
+		Example: `  samara backup /srv/backup/samara.backup
+  samara backup /srv/backup/samara-$(date +%F) --blobs=false
   samara backup - --blobs | ssh vault 'cat > samara.backup'`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			const warning = "Keep it secret: it contains the keys of the cluster, with which anyone can impersonate its machines."
-			name := args[0]
-			if name == "-" {
+			images := api.UsedImages
+			if blobs {
+				images = api.AllImages
+			} else if cmd.Flags().Changed("blobs") {
+				images = api.NoImages
+			}
+			if args[0] == "-" {
 				a.ignoreFormat(cmd, "it is the backup")
 				if a.isTerminal(cmd.OutOrStdout()) {
 					return usagef("backup: standard output is a terminal; name a file, or use a pipe")
 				}
-				n, err := a.writeBackup(cmd, cmd.OutOrStdout(), blobs)
+				b, n, err := a.writeBackup(cmd, cmd.OutOrStdout(), images)
 				if err != nil {
 					return fmt.Errorf("backup: %w; the output is incomplete, discard it", err)
 				}
-				_, err = fmt.Fprintf(cmd.ErrOrStderr(), "wrote backup: %s\n%s\n", size(n), warning)
-				return err
+				return finishBackup(cmd, b, fmt.Sprintf("wrote backup: %s\n", size(n)), "")
 			}
+			var b controller.Backup
 			var n int64
-			if err := atomicfile.Replace(name, 0o600, func(w io.Writer) (err error) {
-				n, err = a.writeBackup(cmd, w, blobs)
-				return err
+			var name, kept string
+			if err := atomicfile.ReplaceAs(args[0], 0o600, func(w io.Writer) (_ string, err error) {
+				if b, n, err = a.writeBackup(cmd, w, images); err == nil {
+					name, kept = b.Destination(args[0])
+				}
+				return name, err
 			}); err != nil {
 				return fmt.Errorf("backup: %w", err)
 			}
-			if err := a.print(cmd, result{data: map[string]any{"file": name, "bytes": n, "blobs": blobs}, text: fmt.Sprintf("wrote backup %s: %s\n", name, size(n))}); err != nil {
+			data := map[string]any{"file": name, "bytes": n, "blobs": images != api.NoImages, "complete": b.Gaps() == ""}
+			if err := a.print(cmd, result{data: data, text: fmt.Sprintf("wrote backup %s: %s\n", name, size(n))}); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintln(cmd.ErrOrStderr(), warning)
-			return err
+			if kept != "" {
+				kept = fmt.Sprintf("%s %s, so it is kept, and this backup is in %s", args[0], kept, name)
+			}
+			return finishBackup(cmd, b, "", kept)
 		},
 	}
-	cmd.Flags().BoolVar(&blobs, "blobs", false, "include the images")
+	cmd.Flags().BoolVar(&blobs, "blobs", false, "include all image versions, also unused ones; with --blobs=false, none")
 	return cmd
 }
 
-// writeBackup returns the number of bytes written.
-func (a *app) writeBackup(cmd *cobra.Command, w io.Writer, blobs bool) (int64, error) {
+// finishBackup prints a note about a backup that is written. It returns an incompleteError if the backup has gaps, or
+// if kept says why it has not replaced a file.
+func finishBackup(cmd *cobra.Command, b controller.Backup, note, kept string) error {
+	_, err := fmt.Fprintln(cmd.ErrOrStderr(), note+
+		"Keep it secret: it contains the keys of the cluster, with which anyone can impersonate its machines.")
+	if gaps := b.Gaps(); gaps != "" {
+		text := "the backup is incomplete: " + gaps + "; see samara status, or back up at another controller"
+		return incompleteError(strings.TrimSuffix(text+"; "+kept, "; "))
+	}
+	if kept != "" {
+		return incompleteError(kept + "; move the old file away, or choose another name")
+	}
+	return err
+}
+
+// writeBackup writes a backup and verifies it meanwhile. It also returns the number of bytes written.
+func (a *app) writeBackup(cmd *cobra.Command, w io.Writer, images api.BackupImages) (controller.Backup, int64, error) {
 	progress := a.newProgressBar(cmd)
 	defer progress.close()
-	counter := &countingWriter{w: w, progress: progress, step: "backup"}
-	err := a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error { return c.Backup(ctx, counter, blobs) })
-	return counter.n, err
+	written, copied := io.Pipe()
+	counter := &countingWriter{w: io.MultiWriter(w, copied), progress: progress, step: "backup"}
+	go func() {
+		copied.CloseWithError(a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return c.Backup(ctx, counter, api.BackupOptions{Images: images, Incomplete: true})
+		}))
+	}()
+	b, unverified := controller.VerifyBackup(written, images)
+	_, err := io.Copy(io.Discard, written) // waits for the request, and returns its error
+	return b, counter.n, cmp.Or(err, unverified)
 }
 
 type countingWriter struct {
@@ -103,7 +149,9 @@ address that they boot from.
 Rollouts and other operations that were unfinished in the backup are paused until
 you resume or abort them.
 
-The whole backup is verified before anything is written. --dry-run stops there.`,
+The whole backup is verified before anything is written. --dry-run also checks the
+address, the directory and its free space. It restores all but the images into a
+temporary directory there, and removes that again.`,
 		Example: `  samara restore samara.backup --id head1 --address 10.1.0.1 --dry-run
   samara restore samara.backup --id head1 --address 10.1.0.1 --dir /var/lib/samara`,
 		Args:    cobra.ExactArgs(1),
@@ -143,7 +191,7 @@ The whole backup is verified before anything is written. --dry-run stops there.`
 		},
 	}
 	host.add(cmd)
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "verify the backup and show what would be restored, without writing anything")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "try the restore and show its steps, without changing anything")
 	return cmd
 }
 

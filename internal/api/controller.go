@@ -31,9 +31,39 @@ var (
 	removeController = Endpoint[None, Change]{route: "DELETE /v1/controllers/{controller}", allow: admins, changes: true,
 		query: []Parameter{forceParam},
 		doc:   "Remove a controller from the cluster."}
-	GetBackup = StreamEndpoint{route: "GET /v1/backup", allow: admins, query: []Parameter{BlobsParam},
-		doc: "A backup of the state, with checksums."}
+	GetBackup = StreamEndpoint{route: "GET /v1/backup", allow: admins, query: []Parameter{BlobsParam, incompleteParam},
+		doc: "A backup of the state and of the image versions that are current or in use, with checksums."}
 )
+
+var (
+	BlobsParam      = textParameter("blobs", "1 for all image versions, 0 for none", string(AllImages), string(NoImages))
+	incompleteParam = flagParameter("incomplete", "answer also without a quorum, or without an image version")
+)
+
+// BackupImages selects the image versions of a backup. It is the value of BlobsParam.
+type BackupImages string
+
+const (
+	UsedImages BackupImages = "" // those that are current or in use
+	AllImages  BackupImages = "1"
+	NoImages   BackupImages = "0"
+)
+
+// BackupOptions are the parameters of GetBackup.
+type BackupOptions struct {
+	Images     BackupImages
+	Incomplete bool // the client finds out by itself what the backup lacks, and keeps a better one
+}
+
+// ParseBackupOptions returns the parameters of a request for GetBackup.
+func ParseBackupOptions(r *Request) (o BackupOptions, err error) {
+	o.Images = BackupImages(r.Param(BlobsParam))
+	if !slices.Contains([]BackupImages{UsedImages, AllImages, NoImages}, o.Images) {
+		return o, fmt.Errorf("%w blobs=%q: want 1 or 0", fleet.ErrInvalid, o.Images)
+	}
+	o.Incomplete, err = r.Flag(incompleteParam)
+	return o, err
+}
 
 // A ControllerHandler lists and removes controllers.
 type ControllerHandler struct {
@@ -288,9 +318,9 @@ func Join(ctx context.Context, address, pin string, r JoinRequest) (JoinAnswer, 
 	return JoinController.Send(ctx, c, r, ChangeOptions{}) // the cluster recognises the machine by its key
 }
 
-// Backup writes a backup to w: the state, and with blobs the images too. A backup that is torn lacks its end mark.
-func (c *Client) Backup(ctx context.Context, w io.Writer, blobs bool) error {
-	query := params{BlobsParam: blobs}.query()
+// Backup writes a backup to w. A backup that is torn lacks its end mark.
+func (c *Client) Backup(ctx context.Context, w io.Writer, o BackupOptions) error {
+	query := params{BlobsParam: o.Images, incompleteParam: o.Incomplete}.query()
 	resp, err := c.Do(ctx, newRequest(GetBackup, None{}, query))
 	if err != nil {
 		return err

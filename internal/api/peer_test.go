@@ -228,11 +228,11 @@ func TestBackup(t *testing.T) {
 	rig := newRig(t)
 	c := admin(t, rig)
 	var got strings.Builder
-	if err := c.Backup(t.Context(), &got, true); err != nil || got.String() != "backup, blobs true" {
+	if err := c.Backup(t.Context(), &got, BackupOptions{Images: AllImages}); err != nil || got.String() != "backup, blobs true" {
 		t.Errorf("Backup: %q, %v", got.String(), err)
 	}
 	rig.backup = func(w io.Writer) error { return fmt.Errorf("%w: no disk", fleet.ErrUnavailable) }
-	if err := c.Backup(t.Context(), io.Discard, false); !errors.Is(err, fleet.ErrUnavailable) {
+	if err := c.Backup(t.Context(), io.Discard, BackupOptions{}); !errors.Is(err, fleet.ErrUnavailable) {
 		t.Errorf("Backup that fails at once: %v, want its reason", err)
 	}
 	for _, n := range []int{1, 100, 5000, 1 << 20} {
@@ -242,13 +242,13 @@ func TestBackup(t *testing.T) {
 			}
 			return errors.New("disk on fire")
 		}
-		if err := c.Backup(t.Context(), io.Discard, false); !errors.Is(err, fleet.ErrNoAnswer) {
+		if err := c.Backup(t.Context(), io.Discard, BackupOptions{}); !errors.Is(err, fleet.ErrNoAnswer) {
 			t.Errorf("Backup that fails after %d bytes: %v, want fleet.ErrNoAnswer", n, err)
 		}
 	}
 	rig.backup = nil
 	full := errors.New("no space left")
-	if err := c.Backup(t.Context(), failing{full}, false); !errors.Is(err, full) || errors.Is(err, fleet.ErrNoAnswer) {
+	if err := c.Backup(t.Context(), failing{full}, BackupOptions{}); !errors.Is(err, full) || errors.Is(err, fleet.ErrNoAnswer) {
 		t.Errorf("Backup to a full disk: %v, want that it is full", err)
 	}
 }

@@ -8,11 +8,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/prune"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
@@ -36,12 +39,17 @@ type backupInfo struct {
 	ClusterID string         `json:"cluster_id"`
 	Revision  fleet.Revision `json:"revision"`
 	Blobs     bool           `json:"blobs"` // whether it contains the blobs of images
+
+	// Releases up to 0.4.0 write neither of these.
+	NoQuorum bool                    `json:"no_quorum,omitempty"` // the state may lack acknowledged changes
+	Images   map[string][]fleet.Blob `json:"images,omitempty"`    // that it is meant to contain, by NAME:VERSION
 }
 
 // backups writes backups.
 type backups struct {
 	dir     dir
-	state   func() fleet.State
+	read    func(context.Context, fleet.Consistency) (fleet.State, error) // see raftstore.Store.Read
+	boots   func(node string) []fleet.Boot
 	blobs   *blob.Store
 	events  *events.Log
 	version string
@@ -53,82 +61,117 @@ func (b *backups) send(ctx context.Context, r *api.Request, w *api.StreamWriter)
 	e := api.EventOf(ctx, events.KindBackup)
 	e.Text = "backup"
 	b.events.Act(ctx, e, func() (map[string]string, error) {
-		var blobs bool
-		if blobs, err = r.Flag(api.BlobsParam); err == nil {
-			err = b.Write(ctx, w, blobs)
+		var o api.BackupOptions
+		if o, err = api.ParseBackupOptions(r); err == nil {
+			err = b.Write(ctx, w, o)
 		}
 		return nil, err
 	})
 	return err
 }
 
-// Write writes a backup with the contents of overlays; with blobs, it has those of the images as well.
-func (b *backups) Write(ctx context.Context, w io.Writer, blobs bool) error {
-	state := b.state()
+// quorumTimeout is how long a backup waits for the newest state. A client waits 15 s for the first byte.
+const quorumTimeout = 10 * time.Second
+
+// Write writes a backup with the contents of overlays, and with the image versions that o selects.
+func (b *backups) Write(ctx context.Context, w io.Writer, o api.BackupOptions) error {
+	limit, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	state, err := b.read(limit, fleet.Linearizable)
+	noQuorum := err != nil
+	if noQuorum {
+		if state, err = b.read(ctx, fleet.Stale); err != nil {
+			return err
+		}
+	}
 	cluster, ok := state.Cluster()
 	if !ok {
-		return fmt.Errorf("backup: cluster: %w", fleet.ErrNotFound)
+		return fmt.Errorf("cluster: %w", fleet.ErrNotFound)
 	}
 	seal, err := b.dir.sealKey(cluster)
 	if err != nil {
-		return fmt.Errorf("backup: %w", err)
+		return err
 	}
-	wanted, err := b.held(state, blobs)
+	inUse := prune.InUse(state, b.boots)
+	head := backupInfo{
+		Format:    backupFormat,
+		Made:      b.now().UTC(),
+		Version:   b.version,
+		Cluster:   cluster.Name,
+		ClusterID: cluster.ID,
+		Revision:  state.Revision(),
+		Blobs:     o.Images != api.NoImages,
+		NoQuorum:  noQuorum,
+		Images: selectImages(state, func(ref fleet.ImageRef) bool {
+			return o.Images == api.AllImages || o.Images == api.UsedImages && inUse(ref)
+		}),
+	}
+	contents, err := b.held(state, head)
 	if err != nil {
-		return fmt.Errorf("backup: %w", err)
+		return err
+	}
+	if gaps := contents.Gaps(); gaps != "" && !o.Incomplete {
+		return fmt.Errorf("a complete backup is %w: %s; ask another controller, or add incomplete=1",
+			fleet.ErrUnavailable, gaps)
 	}
 	var image bytes.Buffer
 	if _, err := state.WriteTo(&image); err != nil {
-		return fmt.Errorf("backup: %w", err)
+		return err
 	}
-	about, err := json.MarshalIndent(backupInfo{Format: backupFormat, Made: b.now().UTC(), Version: b.version,
-		Cluster: cluster.Name, ClusterID: cluster.ID, Revision: state.Revision(), Blobs: blobs}, "", "  ")
+	about, err := json.MarshalIndent(head, "", "  ")
 	if err != nil {
-		return fmt.Errorf("backup: %w", err)
+		return err
 	}
-	out := &backupWriter{tar: tar.NewWriter(w), made: b.now()}
+	out := &backupWriter{tar: tar.NewWriter(w), made: b.now(), written: map[fleet.Digest]bool{}}
 	out.put(backupAbout, int64(len(about)+1), bytes.NewReader(append(about, '\n')))
 	out.put(backupState, int64(image.Len()), &image)
 	out.put(backupSeal, int64(len(seal)), bytes.NewReader(seal))
-	for _, one := range wanted {
+	for one := range state.OverlayContents() {
 		out.putBlob(ctx, b.blobs, one)
+	}
+	for _, version := range slices.Sorted(maps.Keys(head.Images)) {
+		for _, one := range head.Images[version] {
+			// An entry cannot be taken back, so a damaged blob that is to be left out must be found before.
+			if !o.Incomplete || b.blobs.Verify(ctx, one.Digest) == nil {
+				out.putBlob(ctx, b.blobs, one)
+			}
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return err
 	}
 	return out.close()
 }
 
-// held returns the contents of overlays, and with images the blobs of these, without duplicates. It fails if this controller lacks one.
-func (b *backups) held(state fleet.State, images bool) ([]fleet.Blob, error) {
-	list := []fleet.Blob{}
-	seen := map[fleet.Digest]bool{}
-	for one := range state.OverlayContents() {
-		if seen[one.Digest] {
-			continue
-		}
-		seen[one.Digest] = true
-		if !b.blobs.Has(one.Digest) {
-			return nil, fmt.Errorf("overlays: this controller does not hold blob %s yet; ask one that does (samara controller list)", one.Digest.Short())
-		}
-		list = append(list, one)
-	}
-	if !images {
-		return list, nil
-	}
+// selectImages returns the blobs of some image versions, by NAME:VERSION.
+func selectImages(state fleet.State, wanted func(fleet.ImageRef) bool) map[string][]fleet.Blob {
+	images := map[string][]fleet.Blob{}
 	for img := range state.Images() {
 		for _, v := range img.Versions {
-			for _, one := range v.Blobs() {
-				if seen[one.Digest] {
-					continue
-				}
-				seen[one.Digest] = true
-				if !b.blobs.Has(one.Digest) {
-					return nil, fmt.Errorf("image %s: this controller does not hold blob %s yet; ask one that does (samara controller list)",
-						fleet.ImageRef{Name: img.Name, Version: v.Number}, one.Digest.Short())
-				}
-				list = append(list, one)
+			if ref := (fleet.ImageRef{Name: img.Name, Version: v.Number}); wanted(ref) {
+				images[ref.String()] = v.Blobs()
 			}
 		}
 	}
-	return list, nil
+	return images
+}
+
+// held returns the blobs of a backup's images that this controller has. It fails if the content of an overlay is
+// missing.
+func (b *backups) held(state fleet.State, head backupInfo) (Backup, error) {
+	for one := range state.OverlayContents() {
+		if !b.blobs.Has(one.Digest) {
+			return Backup{}, fmt.Errorf("overlays: this controller does not hold blob %s yet; "+
+				"ask one that does (samara controller list)", one.Digest.Short())
+		}
+	}
+	contents := Backup{head: head, blobs: map[string]int64{}}
+	for _, one := range slices.Concat(slices.Collect(maps.Values(head.Images))...) {
+		if b.blobs.Has(one.Digest) {
+			contents.blobs[one.Digest.String()] = one.Size
+		}
+	}
+	return contents, nil
 }
 
 // A backupWriter writes entries and computes their checksums. After an error it does nothing more.
@@ -137,6 +180,8 @@ type backupWriter struct {
 	made time.Time
 	sums bytes.Buffer
 	err  error
+
+	written map[fleet.Digest]bool
 }
 
 func (w *backupWriter) put(name string, size int64, r io.Reader) {
@@ -153,9 +198,10 @@ func (w *backupWriter) put(name string, size int64, r io.Reader) {
 }
 
 func (w *backupWriter) putBlob(ctx context.Context, from *blob.Store, b fleet.Blob) {
-	if w.err != nil {
+	if w.err != nil || w.written[b.Digest] {
 		return
 	}
+	w.written[b.Digest] = true
 	r, err := from.Open(b.Digest)
 	if err != nil {
 		w.err = err

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/raftstore"
@@ -69,11 +70,9 @@ func initialised(t *testing.T) (dir, fleet.State, *blob.Store) {
 // backUp writes a backup of a state to a file and returns its name.
 func backUp(t *testing.T, d dir, state fleet.State, blobs *blob.Store, whole bool) string {
 	t.Helper()
+	images := map[bool]api.BackupImages{true: api.AllImages, false: api.NoImages}[whole]
 	var out bytes.Buffer
-	b := &backups{dir: d, state: func() fleet.State { return state }, blobs: blobs, version: "test", now: time.Now}
-	if err := b.Write(t.Context(), &out, whole); err != nil {
-		t.Fatal(err)
-	}
+	must(t, backupsOf(d, state, blobs, true).Write(t.Context(), &out, api.BackupOptions{Images: images}))
 	name := filepath.Join(t.TempDir(), "backup")
 	if err := os.WriteFile(name, out.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
@@ -225,6 +224,7 @@ func TestDamagedBackupsAreRefused(t *testing.T) {
 		"half of it":     good[:len(good)/2],
 		"a blob":         flipped("initramfs\x00"),
 		"the state":      flipped(`"n1"`),
+		"the header":     flipped(`"format"`),
 		"a sum":          flipped("  " + backupState),
 	} {
 		if err := restore(b); !errors.Is(err, ErrBackup) && !errors.Is(err, fleet.ErrSnapshot) {
@@ -233,26 +233,6 @@ func TestDamagedBackupsAreRefused(t *testing.T) {
 	}
 	if err := restore(good); err != nil {
 		t.Errorf("the whole one: %v", err)
-	}
-}
-
-func TestABackupOfWhatIsNotHeldIsRefused(t *testing.T) {
-	t.Parallel()
-	d, state, blobs := initialised(t)
-	list, err := blobs.List()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := blobs.Remove(list[0].Digest); err != nil {
-		t.Fatal(err)
-	}
-	b := &backups{dir: d, state: func() fleet.State { return state }, blobs: blobs, now: time.Now}
-	var out bytes.Buffer
-	if err := b.Write(t.Context(), &out, true); err == nil || out.Len() > 0 {
-		t.Errorf("got %v after %d bytes, want an error before the first", err, out.Len())
-	}
-	if err := b.Write(t.Context(), &out, false); err != nil {
-		t.Errorf("without blobs: %v", err)
 	}
 }
 

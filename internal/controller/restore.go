@@ -5,15 +5,20 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/outage"
@@ -35,7 +40,7 @@ type RestoreOptions struct {
 	ID       string // the name of the only controller that the restored cluster will have
 	Address  netip.Addr
 	Ports    fleet.Ports
-	DryRun   bool                    // only check the backup and return the plan
+	DryRun   bool                    // do all that can fail, but leave nothing behind
 	Progress func(done, total int64) // in bytes of the backup; may be nil
 }
 
@@ -89,6 +94,10 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 	if err != nil {
 		return RestorePlan{}, fmt.Errorf("backup: %w", err)
 	}
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return RestorePlan{}, fmt.Errorf("%w backup %s: it is read twice, so it cannot be a pipe; save it to a file first",
+			fleet.ErrInvalid, o.File)
+	}
 	progress := o.Progress
 	if progress == nil {
 		progress = func(int64, int64) {}
@@ -120,11 +129,17 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 	if d.initialised() {
 		return plan, d.errExists()
 	}
-	if o.DryRun {
-		return plan, nil
-	}
 	if err := ownAddress(o.Address); err != nil {
 		return plan, err
+	}
+	if err := d.checkRoom(b.blobs); err != nil {
+		return plan, err
+	}
+	if o.DryRun {
+		if d, err = d.scratch(); err != nil {
+			return plan, err
+		}
+		defer os.RemoveAll(string(d))
 	}
 	unlock, err := d.createAndLock()
 	if err != nil {
@@ -134,29 +149,62 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 	if err := d.removeIncomplete(); err != nil {
 		return plan, err
 	}
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return plan, fmt.Errorf("backup: %w", err)
-	}
-	if err := d.restoreBlobs(&countingReader{&contextReader{ctx, f}, info.Size(), func(n int64) { progress(n, total) }}); err != nil {
-		return plan, err
+	if !o.DryRun { // the blobs are verified, and there is room for them
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return plan, fmt.Errorf("backup: %w", err)
+		}
+		again := &countingReader{&contextReader{ctx, f}, info.Size(), func(n int64) { progress(n, total) }}
+		if err := d.restoreBlobs(again); err != nil {
+			return plan, err
+		}
 	}
 	cluster, _ := state.Cluster()
-	plain, err := sealing.Unseal(b.seal, cluster.CAKey, sealing.AboutCAKey)
-	if err != nil {
-		return plan, err
-	}
-	authority, err := identity.ParseAuthority(cluster.CAs(), plain)
-	if err != nil {
-		return plan, err
-	}
 	me := self{ID: o.ID, Cluster: cluster.Name, ClusterID: cluster.ID, Address: o.Address, Ports: o.Ports}
-	if err := d.issueKeys(authority, cluster.CAs(), b.seal, own, me); err != nil {
+	if err := d.issueKeys(b.authority, cluster.CAs(), b.seal, own, me); err != nil {
 		return plan, err
 	}
 	if err := raftstore.Seed(d.path("raft"), state, o.ID, controlAddress(o.Address, o.Ports)); err != nil {
 		return plan, err
 	}
 	return plan, d.writeSelf(me)
+}
+
+// nearest returns d, or else the nearest directory above it that exists.
+func (d dir) nearest() string {
+	for path := filepath.Clean(string(d)); ; path = filepath.Dir(path) {
+		if _, err := os.Lstat(path); err == nil || path == filepath.Dir(path) {
+			return path
+		}
+	}
+}
+
+// checkRoom returns an error if d cannot take a restore with some blobs, which are sizes by digest.
+func (d dir) checkRoom(blobs map[string]int64) error {
+	if err := d.checkContents(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	var need int64
+	for digest, size := range blobs {
+		if _, err := os.Stat(d.path("blobs", digest)); err != nil { // an interrupted restore has left some
+			need += size
+		}
+	}
+	var disk unix.Statfs_t
+	err := unix.Statfs(d.nearest(), &disk)
+	if free := int64(disk.Bavail) * disk.Bsize; err == nil && disk.Blocks > 0 && free < need {
+		return fmt.Errorf("%s: %w: the backup needs %d MiB, and %d MiB are free; make room, or name another --dir",
+			d, unix.ENOSPC, need>>20+1, free>>20)
+	}
+	return nil
+}
+
+// scratch creates a private directory where d is or will be, in which a dry run meets the same filesystem and rights.
+func (d dir) scratch() (dir, error) {
+	name, err := os.MkdirTemp(d.nearest(), "samara-dry-run-*.new")
+	if err != nil {
+		return d, fmt.Errorf("cannot write %s: %w; run as root, or name another --dir", d, err)
+	}
+	return dir(name), nil
 }
 
 // refusePrerelease returns an error with the way to a restore if cf7c2ef wrote d. It changes nothing in d, so that
@@ -182,37 +230,39 @@ func (d dir) refusePrerelease(me self) error {
 
 // A backupContents is the content of a backup that was checked.
 type backupContents struct {
-	head  backupInfo
-	state fleet.State
-	seal  []byte
-	blobs map[string]int64 // digest to size
-	notes []string         // steps that the conversion of its state adds to the plan
+	Backup
+	state     fleet.State
+	seal      []byte
+	authority *identity.Authority
+	notes     []string // steps that the conversion of its state adds to the plan
 }
 
-// checkBackup reads a backup and verifies all of it.
+// checkBackup reads a backup, verifies all of it, and opens its certificate authority.
 func checkBackup(r io.Reader) (backupContents, error) {
-	b := backupContents{blobs: map[string]int64{}}
-	var about bool
-	var snapshot []byte
-	err := visitBackup(r, func(name string, size int64, r io.Reader) error {
+	b := backupContents{Backup: Backup{blobs: map[string]int64{}}}
+	var about, snapshot []byte
+	err := visitBackup(r, func(name string, size int64, r io.Reader) (err error) {
 		switch {
 		case name == backupAbout:
-			about = true
-			return decodeBounded(r, maxBackupText, func(text []byte) error { return json.Unmarshal(text, &b.head) })
+			about, err = readBounded(r, maxBackupText)
 		case name == backupState:
-			return decodeBounded(r, maxBackupState, func(text []byte) error { snapshot = text; return nil })
+			snapshot, err = readBounded(r, maxBackupState)
 		case name == backupSeal:
-			return decodeBounded(r, maxBackupText, func(key []byte) error { b.seal = key; return nil })
+			b.seal, err = readBounded(r, maxBackupText)
 		case strings.HasPrefix(name, backupBlobs):
 			b.blobs[strings.TrimPrefix(name, backupBlobs)] = size
-			return nil
+		default:
+			return fmt.Errorf("%w: it holds %q", ErrBackup, name)
 		}
-		return fmt.Errorf("%w: it holds %q", ErrBackup, name)
+		if err != nil {
+			return fmt.Errorf("%w: %s: %w", ErrBackup, name, err)
+		}
+		return nil
 	})
 	switch {
 	case err != nil:
 		return b, err
-	case !about || snapshot == nil:
+	case json.Unmarshal(about, &b.head) != nil || snapshot == nil:
 		return b, fmt.Errorf("%w: the cluster's state is missing", ErrBackup)
 	case b.head.Format > backupFormat:
 		return b, fmt.Errorf("%w that this release can read: samara %s made it; install that or a later one", ErrBackup, b.head.Version)
@@ -225,21 +275,25 @@ func checkBackup(r io.Reader) (backupContents, error) {
 	if err != nil {
 		return b, err
 	}
-	if _, ok := b.state.Cluster(); !ok {
+	cluster, ok := b.state.Cluster()
+	if !ok {
 		return b, fmt.Errorf("%w: its state is empty", ErrBackup)
 	}
-	return b, nil
+	plain, err := sealing.Unseal(b.seal, cluster.CAKey, sealing.AboutCAKey)
+	if err != nil {
+		return b, fmt.Errorf("%w: its %s does not open its secrets, because a controller had a damaged one; "+
+			"use an earlier backup, or that of another controller", ErrBackup, backupSeal)
+	}
+	b.authority, err = identity.ParseAuthority(cluster.CAs(), plain)
+	return b, err
 }
 
-func decodeBounded(r io.Reader, limit int64, decode func([]byte) error) error {
+func readBounded(r io.Reader, limit int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err == nil && int64(len(text)) > limit {
-		err = fmt.Errorf("%w: an entry of more than %d bytes", ErrBackup, limit)
+		err = fmt.Errorf("it has more than %d bytes", limit)
 	}
-	if err != nil {
-		return err
-	}
-	return decode(text)
+	return text, err
 }
 
 // visitBackup calls visit for every entry but the checksums, and then verifies these.
@@ -262,7 +316,11 @@ func visitBackup(r io.Reader, visit func(name string, size int64, r io.Reader) e
 		if _, err := io.Copy(io.Discard, entry); err != nil {
 			return fmt.Errorf("%w: %s: %w", ErrBackup, h.Name, err)
 		}
-		fmt.Fprintf(&sums, "%x  %s\n", sum.Sum(nil), h.Name)
+		got := hex.EncodeToString(sum.Sum(nil))
+		if digest, isBlob := strings.CutPrefix(h.Name, backupBlobs); isBlob && digest != got {
+			return fmt.Errorf("%w: %s is damaged", ErrBackup, h.Name)
+		}
+		fmt.Fprintf(&sums, "%s  %s\n", got, h.Name)
 	}
 }
 
@@ -346,6 +404,10 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 		fmt.Sprintf("make %s at %s the only controller of cluster %s, with its authority and keys", o.ID, o.Address, cluster.Name),
 		fmt.Sprintf("restore revision %d; nodes: %d, image versions: %d, networks: %d", p.Revision, p.Nodes, p.Images, p.Networks),
 	}
+	if b.head.NoQuorum {
+		p.Steps = append(p.Steps, "restore a backup that was made without a quorum, and may lack earlier changes; "+
+			"prefer one with a higher revision")
+	}
 	if len(p.Users) > 0 {
 		p.Steps = append(p.Steps, "let users in as they were let in then: "+strings.Join(p.Users, ", ")+"; for those who were deleted since: samara user delete USER")
 	}
@@ -357,7 +419,8 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 		p.Steps = append(p.Steps, fmt.Sprintf("restore %d blobs of images and overlays", p.Blobs))
 	}
 	if len(p.MissingBlobs) > 0 {
-		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+" must be imported again before a node can boot from it")
+		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+" must be imported again before a node can boot from it"+
+			"; to forget a version that no node needs: samara image delete IMAGE:VERSION")
 	}
 	for n := range b.state.Networks() {
 		if n.DHCP != fleet.DHCPOff && n.IsIPv6() != o.Address.Is6() {
@@ -390,10 +453,7 @@ func (d dir) restoreBlobs(r io.Reader) error {
 		if _, err := io.Copy(w, r); err != nil {
 			return fmt.Errorf("blob %s: %w", digest, err)
 		}
-		got, err := w.Commit()
-		if err == nil && got.Digest.String() != digest {
-			err = errors.Join(fmt.Errorf("%w: blob %s has another content", ErrBackup, digest), store.Remove(got.Digest))
-		}
+		_, err = w.Commit()
 		return err
 	})
 }

@@ -465,7 +465,8 @@ func (s *services) openCluster(fleet.Cluster) error {
 		epoch: identity.NewID(), heartbeat: heartbeat,
 	}
 	backups := &backups{
-		dir: s.dir, state: s.state, blobs: s.blobStore, events: s.events, version: s.Version, now: time.Now,
+		dir: s.dir, read: s.store.Read, boots: s.view.Boots, blobs: s.blobStore,
+		events: s.events, version: s.Version, now: time.Now,
 	}
 	s.handle(others)
 	s.handle(api.RouteList{

@@ -33,8 +33,25 @@ func (u uses) describe(ref fleet.ImageRef) (reasons []string) {
 	return reasons
 }
 
+// InUse returns a function that reports whether a version is current, or one that nodes run or boot next. boots
+// returns the observed boots of a node, the newest first.
+func InUse(state fleet.State, boots func(node string) []fleet.Boot) func(fleet.ImageRef) bool {
+	u := presentUses(state, boots)
+	return func(ref fleet.ImageRef) bool {
+		img, _ := state.Image(ref.Name)
+		return img.IsCurrent(ref.Version) || len(u[ref]) > 0
+	}
+}
+
 // findUses returns the versions that nodes run, boot next or may return to.
 func findUses(state fleet.State, boots func(node string) []fleet.Boot) uses {
+	u := presentUses(state, boots)
+	u.addHistory(state)
+	return u
+}
+
+// presentUses returns the versions that the configuration, the boots of nodes and unfinished rollouts name.
+func presentUses(state fleet.State, boots func(node string) []fleet.Boot) uses {
 	u := uses{}
 	for p := range state.Profiles() {
 		u.add(p.Image, "set in profile "+p.Name)
@@ -56,7 +73,6 @@ func findUses(state fleet.State, boots func(node string) []fleet.Boot) uses {
 			u.addTarget(state, r, r.Rollback, "rollback target of rollout "+r.Name)
 		}
 	}
-	u.addHistory(state)
 	return u
 }
 

@@ -25,6 +25,11 @@ const (
 // Replace is Write for a file that a user has named: its directory may have other writers, and the umask does not
 // apply. If name is something else than a regular file, the error is fleet.ErrInvalid.
 func Replace(name string, mode os.FileMode, write func(io.Writer) error) error {
+	return ReplaceAs(name, mode, func(w io.Writer) (string, error) { return name, write(w) })
+}
+
+// ReplaceAs is Replace with a function that returns the file's final name: name, or another one in the same directory.
+func ReplaceAs(name string, mode os.FileMode, write func(io.Writer) (string, error)) error {
 	return replaceWith(openUnnamed, name, mode, write)
 }
 
@@ -37,9 +42,9 @@ func (e notRegularError) Error() string {
 
 func (notRegularError) Unwrap() error { return fleet.ErrInvalid }
 
-// replaceWith is Replace with the function that tries to open a file without a name.
+// replaceWith is ReplaceAs with the function that tries to open a file without a name.
 func replaceWith(
-	unnamed func(dir string) *os.File, name string, mode os.FileMode, write func(io.Writer) error,
+	unnamed func(dir string) *os.File, name string, mode os.FileMode, write func(io.Writer) (string, error),
 ) (err error) {
 	if info, err := os.Lstat(name); err == nil && !info.Mode().IsRegular() {
 		return notRegularError(name)
@@ -59,7 +64,7 @@ func replaceWith(
 		_ = os.Remove(temporary) // it exists only after an error
 	}()
 	lockTemporary(f)
-	if err := write(f); err != nil {
+	if name, err = write(f); err != nil {
 		return err
 	}
 	if err := errors.Join(f.Chmod(mode), f.Sync()); err != nil {

@@ -46,7 +46,9 @@ func TestNamedIncompleteFilesAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	replace := func(name string, write func(io.Writer) error) error {
-		return replaceWith(func(string) *os.File { return nil }, filepath.Join(dir, name), 0o600, write)
+		name = filepath.Join(dir, name)
+		return replaceWith(func(string) *os.File { return nil }, name, 0o600,
+			func(w io.Writer) (string, error) { return name, write(w) })
 	}
 	err := replace("outer", func(io.Writer) error { // the others must leave this file alone
 		if replace("failed", func(io.Writer) error { return io.ErrUnexpectedEOF }) == nil {

@@ -53,7 +53,7 @@ func (d *disaster) setUp(t *testing.T) {
 
 func (d *disaster) backUp(t *testing.T) {
 	_, others := leaderOf(t, d.heads...)
-	s := others[0].run(t, "backup", d.backup, "--blobs")
+	s := others[0].run(t, "backup", d.backup)
 	if s.status != 0 || !strings.Contains(s.out, "wrote backup "+d.backup) || !strings.Contains(s.stderr, "it contains the keys of the cluster") {
 		t.Fatalf("backup: %v", s)
 	}
@@ -149,6 +149,7 @@ func (d *disaster) recover(t *testing.T) {
 	if got := left.nodesOrNone(t); !slices.Equal(got, []string{"n1", "n2", "n3"}) {
 		t.Errorf("nodes without a quorum: %v", got)
 	}
+	d.backUpAlone(t, left)
 	alone := left.run(t, "node", "add", "n9")
 	if s := left.run(t, left.suggested(t, alone, "samara status")...); !strings.Contains(s.out, "head2") {
 		t.Errorf("status does not show which controllers answer: %v", s)
@@ -170,6 +171,19 @@ func (d *disaster) recover(t *testing.T) {
 	left.samara(t, "node", "add", "n5")
 	if got := left.nodes(t, "--consistency", "linearizable"); !slices.Equal(got, []string{"n1", "n2", "n3", "n5"}) {
 		t.Errorf("nodes: %v", got)
+	}
+}
+
+// backUpAlone makes a backup without a quorum, which must leave a more complete one alone.
+func (d *disaster) backUpAlone(t *testing.T, h *head) {
+	before, err := os.ReadFile(d.backup)
+	must(t, err)
+	s := h.run(t, "backup", d.backup, "--blobs=false")
+	if s.status != 4 || !strings.Contains(s.stderr, "no quorum") || !exists(t, d.backup+".extra-1") {
+		t.Errorf("backup without a quorum: %v; want the status 4, and another file", s)
+	}
+	if after, err := os.ReadFile(d.backup); err != nil || !slices.Equal(before, after) {
+		t.Errorf("the backup with images was replaced; error %v", err)
 	}
 }
 
