@@ -539,15 +539,17 @@ func (m *fakeController) transfer(_ context.Context, _ *api.Request, r api.Trans
 	return api.None{}, fmt.Errorf("controller %q: %w", r.To, fleet.ErrNotFound)
 }
 
-// fakeBackup writes a few bytes, and with blobs then fails.
+// releasedBackup is a backup of 0.4.0 without images. It is read before a script changes the directory.
+var releasedBackup, _ = os.ReadFile("../../test/suites/releases/testdata/format18/backup.tar")
+
+// fakeBackup writes releasedBackup, whatever images are wanted. Asked for all, it damages the cluster's id.
 func fakeBackup(_ context.Context, r *api.Request, w *api.StreamWriter) error {
-	if _, err := io.WriteString(w, "a backup, as far as this test is concerned\n"); err != nil {
-		return err
+	backup := releasedBackup
+	if r.Param(api.BlobsParam) == string(api.AllImages) {
+		backup = bytes.Replace(backup, []byte(`"cluster_id": "b`), []byte(`"cluster_id": "c`), 1)
 	}
-	if blobs, _ := r.Flag(api.BlobsParam); blobs {
-		return errors.New("a blob is damaged")
-	}
-	return nil
+	_, err := w.Write(backup)
+	return err
 }
 
 func (m *fakeController) Swarm(ref fleet.ImageRef) (tracker.SwarmView, error) {

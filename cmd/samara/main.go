@@ -190,6 +190,9 @@ func exitStatus(err error) int {
 	if errors.As(err, new(uncheckedError)) || errors.Is(err, errPackagesUnchecked) {
 		return exitUnchecked
 	}
+	if errors.As(err, new(incompleteError)) {
+		return exitIncomplete
+	}
 	if errors.As(err, new(usageError)) {
 		return exitInvalid
 	}

@@ -32,7 +32,6 @@ var consistencyParam = textParameter("consistency", "how recent the answer must 
 
 // Query parameters that are "1" or absent.
 var (
-	BlobsParam = flagParameter("blobs", "include the blobs of images")
 	forceParam = flagParameter("force", "remove it although it is in use or needed")
 )
 

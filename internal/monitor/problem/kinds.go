@@ -82,7 +82,7 @@ func Kinds() []Kind {
 			loadersRevoked},
 		{"modules-untrusted", Warning, "Secure Boot may reject the signing key of a node's kernel modules.", onSelf,
 			modulesUntrusted},
-		{"no-certificates", Critical, "This controller cannot issue certificates to nodes.", onSelf, noCertificates},
+		{codeNoCertificates, Critical, "A controller cannot use the cluster's keys.", onSelf, noCertificates},
 		{"port-in-use", Critical, "This controller cannot open its ports on a boot network.", onSelf, portInUse},
 		{"dns-port", Warning, "This controller cannot open the DNS port.", onSelf, dnsPort},
 		{"address-conflict", Warning, "A node and this controller have the same IP address.", onSelf, addressConflict},
