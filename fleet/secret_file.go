@@ -33,7 +33,11 @@ type SetSecretFile struct {
 	File SecretFile `json:"file"`
 
 	KeepPrevious bool `json:"keep_previous,omitempty" since:"2"` // what it replaces becomes the PreviousSecret
+	Import       bool `json:"import,omitempty" since:"19"`       // the history has it as SecretImported
 }
+
+// SecretImported is the action of an Operation that sets a secret file to the content of another boot system.
+const SecretImported = "import"
 
 // Kind implements Command.
 func (SetSecretFile) Kind() string { return "secret.set" }
@@ -54,6 +58,9 @@ func (c SetSecretFile) apply(s State, a entryContext) (State, error) {
 	s.operation = &Operation{Kind: ObjectSecret, Name: f.Path, Action: "set"}
 	if !exists {
 		s.operation.Action = "add"
+	}
+	if c.Import {
+		s.operation.Action = SecretImported
 	}
 	if c.KeepPrevious {
 		s = s.keepSecret(f.Path, a.rev)

@@ -32,6 +32,7 @@ type PreviousSecret struct {
 type SecretContent struct {
 	Path    string `json:"path"`
 	Content []byte `json:"content"`
+	Import  bool   `json:"import,omitempty"` // it comes from another boot system, and the next import may replace it
 }
 
 // validate implements validator.
@@ -109,12 +110,12 @@ func (h SecretHandler) listPreviousSecrets(_ context.Context, r *Request, _ None
 	return all, nil
 }
 
-// SetSecretFile adds or replaces the secret file f, which has the given content, and warns of accounts that it loses.
+// SetSecretFile adds or replaces the secret file f, which has the content of c, and warns of accounts that it loses.
 // unseal returns the content of a stored file. It is not called for a viewer, who would learn about that content.
 func (ch *Changer) SetSecretFile(
-	ctx context.Context, r *Request, f fleet.SecretFile, content []byte, unseal func(fleet.SecretFile) ([]byte, error),
+	ctx context.Context, r *Request, f fleet.SecretFile, c SecretContent, unseal func(fleet.SecretFile) ([]byte, error),
 ) (done Change, err error) {
-	equal := func(old []byte, err error) bool { return err == nil && subtle.ConstantTimeCompare(old, content) == 1 }
+	equal := func(old []byte, err error) bool { return err == nil && subtle.ConstantTimeCompare(old, c.Content) == 1 }
 	// An older state could have a content that is replaced by now. A repeated request gets the outcome of the first.
 	newest := r.readNewest(ctx)
 	if _, repeated := r.State.Outcome(r.ID); newest && !repeated && r.may(operators) {
@@ -123,7 +124,7 @@ func (ch *Changer) SetSecretFile(
 			if equal(old, unreadable) {
 				return r.unchanged(), nil
 			}
-			if lost := accounts.Removed(f.Path, string(old), string(content)); len(lost) > 0 {
+			if lost := accounts.Removed(f.Path, string(old), string(c.Content)); len(lost) > 0 {
 				warning := fmt.Sprintf("the new %s lacks %s, which nodes lose unless their image has them; "+
 					"if that is a mistake, set this file from the machine that has your users",
 					f.Path, phrase.List(lost, 20))
@@ -136,7 +137,8 @@ func (ch *Changer) SetSecretFile(
 		}
 	}
 	return ch.replaceSecret(ctx, r, f.Path, func(keep bool) fleet.Command {
-		return fleet.SetSecretFile{File: f, KeepPrevious: keep}
+		// The mark of an import is not worth raising the format.
+		return fleet.SetSecretFile{File: f, KeepPrevious: keep, Import: c.Import && r.State.Format() >= 19}
 	})
 }
 

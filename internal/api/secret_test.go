@@ -18,7 +18,7 @@ func handleSecrets(s *testServer) {
 	s.rebind(SetSecret.Bind(func(ctx context.Context, r *Request, c SecretContent) (Change, error) {
 		unseal := func(f fleet.SecretFile) ([]byte, error) { return f.Sealed, nil }
 		f := fleet.SecretFile{Path: c.Path, Sealed: c.Content, Size: len(c.Content)}
-		return s.changer.SetSecretFile(ctx, r, f, c.Content, unseal)
+		return s.changer.SetSecretFile(ctx, r, f, c, unseal)
 	}))
 	s.rebind(DeleteSecret.Bind(func(ctx context.Context, r *Request, _ None) (Change, error) {
 		return s.changer.DeleteSecretFile(ctx, r, r.PathParam())

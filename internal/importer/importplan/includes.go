@@ -167,7 +167,8 @@ func (p *Plan) shippedOverlays(site *warewulf.Site) []string {
 	})
 }
 
-// readIncluded adds the files that templates include to the secrets that the cluster does not have.
+// readIncluded adds the files that templates include to the secrets. It replaces a secret that the last import stored,
+// and keeps one that somebody has set here.
 func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.Site, all []include,
 	edited migrate.Edited, overwrite bool,
 ) error {
@@ -178,22 +179,34 @@ func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.S
 	if err != nil {
 		return err
 	}
-	seen := map[string]bool{}
+	stored := map[string]fleet.Revision{}
 	for _, s := range secrets {
-		seen[s.Path] = !overwrite
+		stored[s.Path] = s.Revision
 	}
-	if all, err = p.takeOwnFiles(ctx, c, all, seen, overwrite); err != nil {
+	if all, err = p.takeOwnFiles(ctx, c, all, stored, overwrite); err != nil {
 		return err
 	}
-	total := len(secrets)
+	total, seen := len(secrets), map[string]bool{}
 	for _, f := range all {
-		skip, exists := seen[f.Path]
-		if skip {
+		if seen[f.Path] {
 			continue
 		}
 		seen[f.Path] = true
 		from := site.IncludedFile(f.Path)
-		switch _, err := readSecretFile(from); {
+		revision, exists := stored[f.Path]
+		switch content, err := readSecretFile(from); {
+		case exists && !overwrite && err != nil: // the cluster's own copy serves
+		case exists && !overwrite:
+			same, err := isStored(ctx, c, f.Path, content)
+			switch {
+			case err != nil:
+				return err
+			case same:
+			case p.Target.imports[revision]:
+				p.Secrets = append(p.Secrets, Secret{f.Path, from})
+			default:
+				p.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" has another content in Warewulf")
+			}
 		case edited[fleet.Ref{Kind: fleet.ObjectSecret, Name: f.Path}][""]:
 			p.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" was deleted")
 		case err == nil:
@@ -214,6 +227,16 @@ func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.S
 		}
 	}
 	return nil
+}
+
+// isStored reports whether a shared secret has a content. For a viewer it never has.
+func isStored(ctx context.Context, c *api.Client, path string, content []byte) (bool, error) {
+	secret := api.SecretContent{Path: path, Content: content}
+	plan, err := api.SetSecret.Send(ctx, c, secret, api.ChangeOptions{DryRun: true})
+	if err != nil && !errors.Is(err, fleet.ErrInvalid) { // a content that the cluster refuses is not the present one
+		return false, fmt.Errorf("secret %s: %w", path, err)
+	}
+	return err == nil && len(plan.Changed) == 0, nil
 }
 
 // noteUnread notes why an included file does not become the secret with a path. flags end the command that stores it.

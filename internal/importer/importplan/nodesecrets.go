@@ -19,14 +19,15 @@ import (
 type ownFile struct {
 	node, path string // as the secret has it
 	content    []byte
-	stored     bool // the node has such a secret already, which the import leaves alone
+	stored     bool    // the node has such a secret already, which somebody has set here, and the import leaves alone
+	read       include // the first template that includes it
 }
 
 // takeOwnFiles notes the includes that are an ownFile, and returns the others. shared has the paths of the cluster's
 // shared secrets, which stay shared.
-func (p *Plan) takeOwnFiles(ctx context.Context, c *api.Client, all []include, shared map[string]bool, overwrite bool) (
-	others []include, err error,
-) {
+func (p *Plan) takeOwnFiles(
+	ctx context.Context, c *api.Client, all []include, shared map[string]fleet.Revision, overwrite bool,
+) (others []include, err error) {
 	readers := map[string]string{} // "" if there are several
 	for _, f := range all {
 		if reader, seen := readers[f.Path]; seen && reader != f.node {
@@ -40,10 +41,10 @@ func (p *Plan) takeOwnFiles(ctx context.Context, c *api.Client, all []include, s
 	} else if err != nil {
 		return nil, err
 	}
-	sizes := map[[2]string]int{}
+	secrets := map[[2]string]api.NodeSecretFile{}
 	for _, f := range present {
 		if !f.NodeDeleted {
-			sizes[[2]string{f.Node, f.Path}] = f.Size
+			secrets[[2]string{f.Node, f.Path}] = f
 		}
 	}
 	taken := map[string]bool{}
@@ -56,15 +57,15 @@ func (p *Plan) takeOwnFiles(ctx context.Context, c *api.Client, all []include, s
 			continue
 		}
 		taken[f.Path] = true
-		own := ownFile{node: f.node, path: overlay.StoredSecretPath(f.node, f.Path)}
-		size, known := sizes[[2]string{own.node, own.path}]
+		own := ownFile{node: f.node, path: overlay.StoredSecretPath(f.node, f.Path), read: f}
+		secret, known := secrets[[2]string{own.node, own.path}]
 		switch own.content, err = readSecretFile(p.warewulf.IncludedFile(f.Path)); {
 		case err != nil && !known:
 			p.noteUnread(f, err, own.path, " --nodes "+own.node)
-		case known && size == 0 && !overwrite:
+		case known && secret.Size == 0 && !overwrite:
 			p.note(migrate.Kept, f.template, f.Line, "secret "+own.path+" of node "+own.node+" was deleted")
 		case len(own.content) > 0: // for an empty file, the template gets the same without a secret
-			own.stored = known && !overwrite
+			own.stored = known && !overwrite && !p.Target.imports[secret.Revision]
 			p.ownFiles = append(p.ownFiles, own)
 		}
 	}
@@ -123,6 +124,9 @@ func (p *Plan) addOwnSecrets(ctx context.Context, c *api.Client, s *overlay.Site
 			for _, node := range differing {
 				delete(secret.Contents, node)
 			}
+			at := slices.IndexFunc(p.ownFiles, func(f ownFile) bool { return f.path == secret.Path })
+			p.note(migrate.Kept, p.ownFiles[at].read.template, p.ownFiles[at].read.Line,
+				"secret "+secret.Path+" of "+fleet.NodeRange(differing)+" has another content in Warewulf")
 		}
 	}
 	for _, secret := range append(stored, p.NodeSecrets()...) {

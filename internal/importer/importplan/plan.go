@@ -64,6 +64,7 @@ type Target struct {
 	objects []fleet.Object // the same with images
 	Edited  migrate.Edited
 	images  []api.ImageView
+	imports map[fleet.Revision]bool // the revisions that imports have made
 }
 
 // ReadCluster sets p.Target to the cluster as it is now, and makes the import depend on that revision. With overwrite,
@@ -99,14 +100,22 @@ func (p *Plan) ReadCluster(ctx context.Context, c *api.Client, overwrite bool) e
 	if now, err = applyToDraft(now, fleet.EnableDisks{Enabled: cluster.DisksEnabled}, version); err != nil {
 		return err
 	}
+	history, err := wholeHistory(ctx, c)
+	if err != nil {
+		return err
+	}
+	imports := map[fleet.Revision]bool{}
+	for _, h := range history {
+		imports[h.Revision] = h.Kind == fleet.KindImport || h.Operation != nil && h.Operation.Action == fleet.SecretImported
+	}
 	var edited migrate.Edited
 	if !overwrite {
-		if edited, err = editedSinceImport(ctx, c, all); err != nil {
+		if edited, err = editedSinceImport(ctx, c, all, history); err != nil {
 			return err
 		}
 	}
 	p.If = append(p.If, fleet.Condition{Revision: all.Revision})
-	p.Target = Target{now, edit.Puts, edited, present}
+	p.Target = Target{now, edit.Puts, edited, present, imports}
 	return nil
 }
 
@@ -155,17 +164,21 @@ func (p *Plan) AddImages(images []migrate.Image, withImages bool) {
 // import, and missing if nobody has changed them since the first one.
 const overlayFiles = "files"
 
-// editedSinceImport returns which fields of the present configuration do not come from an import. What is older than the history counts
-// as edited.
-func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration) (migrate.Edited, error) {
+// wholeHistory returns all changes that the cluster remembers, the newest first.
+func wholeHistory(ctx context.Context, c *api.Client) ([]api.HistoryEntry, error) {
 	history, err := c.History(ctx, api.HistoryQuery{Limit: fleet.MaxHistory})
 	for page := history; err == nil && len(page) == fleet.MaxHistory; { // records of operations come on top of that bound
 		page, err = c.History(ctx, api.HistoryQuery{Limit: fleet.MaxHistory, Before: page[len(page)-1].Revision})
 		history = append(history, page...)
 	}
-	if err != nil {
-		return nil, err
-	}
+	return history, err
+}
+
+// editedSinceImport returns which fields of the present configuration do not come from an import. What is older than the history counts
+// as edited.
+func editedSinceImport(
+	ctx context.Context, c *api.Client, now api.Configuration, history []api.HistoryEntry,
+) (_ migrate.Edited, err error) {
 	history = slices.DeleteFunc(history, func(h api.HistoryEntry) bool { return h.Kind != fleet.KindImport })
 	slices.Reverse(history)
 	first := now

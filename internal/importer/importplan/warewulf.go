@@ -3,7 +3,6 @@ package importplan
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -238,12 +237,11 @@ func (p *Plan) secretsAfter(ctx context.Context, c *api.Client) (map[string][]by
 		if err != nil {
 			continue
 		}
-		secret := api.SecretContent{Path: s.Path, Content: content}
-		plan, err := api.SetSecret.Send(ctx, c, secret, api.ChangeOptions{DryRun: true})
-		if err != nil && !errors.Is(err, fleet.ErrInvalid) { // a content that the cluster refuses is not the present one
-			return nil, fmt.Errorf("secret %s: %w", s.Path, err)
+		same, err := isStored(ctx, c, s.Path, content)
+		if err != nil {
+			return nil, err
 		}
-		if err == nil && len(plan.Changed) == 0 {
+		if same {
 			all[s.Path] = content
 		}
 	}
