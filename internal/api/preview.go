@@ -40,6 +40,7 @@ type ChangePreview struct {
 	Inherited    []Difference   `json:"inherited,omitempty"`    // what nodes get through their profiles
 	Consequences []string       `json:"consequences,omitempty"` // such as reboots
 	Warnings     []string       `json:"warnings,omitempty"`
+	Harms        []fleet.Harm   `json:"harms,omitempty"`    // to accept them, send each id as the parameter accept
 	Commands     []string       `json:"commands"`           // the same change as commands, without secrets
 	Question     string         `json:"question,omitempty"` // absent if nothing changes
 
@@ -60,6 +61,7 @@ func previewOf(state fleet.State, c Change) ChangePreview {
 		Inherited:    difference.Inherited(c.Changed, c.Effects),
 		Consequences: c.Consequences(),
 		Warnings:     c.Warnings,
+		Harms:        c.Harms,
 		Conditions:   conditionsOf(state, c),
 		Digest:       digestOf(state, c),
 	}

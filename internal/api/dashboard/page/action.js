@@ -14,7 +14,9 @@ import { note, preformatted } from "./widgets.js";
  * @property {string} [label] of the button that confirms it, such as "Power off 48 nodes"; the default is the title
  * @property {string} [command]
  * @property {boolean} [dangerous] it ends jobs, or cannot be undone
- * @property {() => Promise<Child>} act returns what to show afterwards; with nothing, the dialog closes
+ * @property {Api.Harm[]} [harms] what it loses; whoever confirms it accepts exactly these
+ * @property {(accept: string[]) => Promise<Child>} act gets the ids of the harms, and returns what to show afterwards;
+ *   with nothing, the dialog closes
  */
 
 const dialog = document.createElement("dialog");
@@ -60,7 +62,7 @@ export function confirm(title, plan, ...fields) {
     if (!options) dialog.querySelector("button")?.focus();
   };
 
-  /** @type {(id: number, commandLine: Child, act: Preview["act"]) => Promise<void>} */
+  /** @type {(id: number, commandLine: Child, act: () => Promise<Child>) => Promise<void>} */
   const carryOut = async (id, commandLine, act) => {
     show(id, h("div.stack", {}, commandLine, note("Working… Closing this dialog does not stop it.")));
     const outcome = await act().catch((error) => failure(explain(error) + (error instanceof Refusal ? "" :
@@ -79,12 +81,16 @@ export function confirm(title, plan, ...fields) {
     await sleep(delay);
     if (id !== latest) return;
     try {
-      const { content, question, label = title, command, dangerous, act } = await plan(new FormData(options));
+      const { content, question, label = title, command, dangerous, harms = [], act } =
+        await plan(new FormData(options));
       const commandLine = command && preformatted("The same on the command line", command, "command");
-      const onclick = () => carryOut(id, commandLine, act);
-      show(id, [h("div.stack", {}, content), commandLine, question && h("p.question", {}, `${question}?`)], {
+      const onclick = () => carryOut(id, commandLine, () => act(harms.map((harm) => harm.id)));
+      const losses = harms.map((harm) => failure(`Harm: ${harm.text}.`));
+      const kinds = new Set(harms.map((harm) => harm.kind.replace("-", " ")));
+      const button = dangerous || kinds.size > 0 ? "button.primary.danger" : "button.primary";
+      show(id, [h("div.stack", {}, losses, content), commandLine, question && h("p.question", {}, `${question}?`)], {
         options: form,
-        confirmation: question && h(dangerous ? "button.primary.danger" : "button.primary", { onclick }, label),
+        confirmation: question && h(button, { onclick }, [label, ...kinds].join(" and ")),
       });
     } catch (error) {
       show(id, failure(explain(error)), { options: form });

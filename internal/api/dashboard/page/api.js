@@ -37,7 +37,9 @@ function dropToken(why) {
 export class Refusal extends Error {
   /** @param {Api.Error} error */
   constructor(error) {
-    super(error.error);
+    const harms = error.harms?.map((harm) => harm.text).join("; ");
+    super(harms ? `Nothing was changed: ${harms}. The preview did not show this. Start again for a new one.` :
+      error.error);
     this.code = error.code;
     this.field = error.field;
     this.reason = error.reason;
@@ -63,13 +65,14 @@ export function explain(error) {
 }
 
 /**
- * Returns a path with the parameters that have a value.
+ * Returns a path with the parameters that have a value. A list repeats its parameter.
  * @param {string} path
- * @param {Record<string, string | number | undefined>} query
+ * @param {Record<string, string | number | string[] | undefined>} query
  */
 export function withQuery(path, query) {
-  const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== "");
-  return given.length === 0 ? path : `${path}?${new URLSearchParams(given.map(([name, value]) => [name, `${value}`]))}`;
+  const given = Object.entries(query).flatMap(([name, values]) => [values ?? []].flat().map((one) => [name, `${one}`]))
+    .filter(([, value]) => value !== "");
+  return given.length === 0 ? path : `${path}?${new URLSearchParams(given)}`;
 }
 
 /**

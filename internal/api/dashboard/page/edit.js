@@ -92,11 +92,11 @@ export function confirmPatch(title, patchOf, { fields = [], review = async () =>
   const why = /** @type {HTMLInputElement} */ (holder.querySelector("[name=why]"));
   let latest = 0, setback = "";
 
-  /** @type {(patch: Api.Patch, plan: Api.ChangePreview) => Promise<Child>} */
-  const apply = async (patch, plan) => {
+  /** @type {(patch: Api.Patch, plan: Api.ChangePreview, accept: string[]) => Promise<Child>} */
+  const apply = async (patch, plan, accept) => {
     const request = { method: "PATCH", path: "/v1/config", body: { ...patch, select: plan.select }, why: why.value };
     try {
-      const done = await applyPlan(plan, request);
+      const done = await applyPlan(plan, { ...request, accept });
       if (done) {
         if (next) location.hash = next;
         const saved = h("p.notice.good", {}, `Saved as revision ${done.revision}.`);
@@ -128,7 +128,8 @@ export function confirmPatch(title, patchOf, { fields = [], review = async () =>
       label: plan.question?.replace(/^./, (letter) => letter.toUpperCase()),
       command: plan.question && plan.commands?.join("\n"),
       dangerous: patch.delete,
-      act: () => apply(patch, plan),
+      harms: plan.harms,
+      act: (accept) => apply(patch, plan, accept),
     };
   };
 

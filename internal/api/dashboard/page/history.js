@@ -102,8 +102,8 @@ async function planUndo(kind, body, options) {
   const path = `/v1/config/${kind}`, why = `${options.get("why")}`;
   /** @type {Api.ChangePreview} */
   const plan = await call("POST", withQuery(`${path}/plan`, { why }), body);
-  const act = async () => {
-    const done = await applyPlan(plan, { method: "POST", path, body, why });
+  const act = async (/** @type {string[]} */ accept) => {
+    const done = await applyPlan(plan, { method: "POST", path, body, why, accept });
     if (!done) {
       return h("p.notice.bad", {}, `Nothing was ${past.toLowerCase()}, because the configuration has changed since ` +
         "this plan. Start again for a new one.");
@@ -117,6 +117,7 @@ async function planUndo(kind, body, options) {
     label: `${verb} ${count(plan.objects, "object")}`,
     command: plan.commands?.join("\n"),
     dangerous: kind === "rollback" || plan.changed?.some(({ action }) => action === "delete"),
+    harms: plan.harms,
     act,
   };
 }

@@ -1,6 +1,6 @@
 // Shows how a change of the configuration differs from what there is, and makes a change that has been previewed.
 
-import { Refusal, call } from "./api.js";
+import { Refusal, call, withQuery } from "./api.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { badge, note, preformatted, table, warnings } from "./widgets.js";
@@ -27,14 +27,14 @@ export function planContent(plan, more = []) {
 /**
  * Makes a change, unless the configuration has changed so that its plan would be another one. Then it returns nothing.
  * @param {Api.ChangePreview} plan
- * @param {{method: string, path: string, body: object, why: string}} request its preview is at PATH/plan
+ * @param {{method: string, path: string, body: object, why: string, accept: string[]}} request its preview is at
+ *   PATH/plan
  * @returns {Promise<Api.Change | undefined>}
  */
-export async function applyPlan(plan, { method, path, body, why }) {
+export async function applyPlan(plan, { method, path, body, why, accept }) {
   for (let latest = plan, attempt = 0; latest.digest === plan.digest && attempt < maxAttempts; attempt++) {
-    const query = new URLSearchParams([["why", why], ...(latest.conditions ?? []).map((one) => ["if", one])]);
     try {
-      return await call(method, `${path}?${query}`, body);
+      return await call(method, withQuery(path, { why, accept, if: latest.conditions ?? [] }), body);
     } catch (error) {
       if (!(error instanceof Refusal && error.code === "conflict")) throw error;
     }

@@ -109,6 +109,7 @@ async function planChange({ label, command }, path, body) {
     ],
     question: isEmpty ? undefined : label,
     command,
-    act: () => call("POST", path, confirmed).then(() => undefined),
+    harms: dry.harms,
+    act: (accept) => call("POST", withQuery(path, { accept }), confirmed).then(() => undefined),
   };
 }
