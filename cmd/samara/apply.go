@@ -56,6 +56,7 @@ overlays/NAME/samara-overlay.yaml.`,
 	f.add(cmd)
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
+	harmFlags(cmd, configHarms()...)
 	return cmd
 }
 

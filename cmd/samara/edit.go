@@ -96,6 +96,7 @@ func (a *app) newEdit(kind string, cmd *cobra.Command) *cobra.Command {
 	}
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
+	harmFlags(cmd, append(settingHarms(), fleet.HarmDropChanges)...)
 	return cmd
 }
 

@@ -133,8 +133,8 @@ func TestRollbackThatDeletesAsksOnATerminal(t *testing.T) {
 		"with --yes":        {terminal: both, args: "1 -y"},
 		"a dry run":         {terminal: both, args: "1 --dry-run", left: 2},
 		"nothing to delete": {terminal: both, args: "2", left: 2},
-		"output to a pipe":  {terminal: isInput, args: "1"},
-		"input from a pipe": {terminal: func(stream any) bool { return !isInput(stream) }, args: "1"},
+		"output to a pipe":  {terminal: isInput, args: "1", answer: "\n", asks: true, left: 2},
+		"input from a pipe": {terminal: func(stream any) bool { return !isInput(stream) }, args: "1", left: 2},
 	} {
 		m, client := serveFakeController(t)
 		put := func(nodes ...fleet.Node) {

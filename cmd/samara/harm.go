@@ -27,6 +27,14 @@ func harmFlags(cmd *cobra.Command, kinds ...fleet.HarmKind) {
 	}
 }
 
+// settingHarms returns the kinds of harm that new settings of nodes can cause.
+func settingHarms() []fleet.HarmKind { return []fleet.HarmKind{fleet.HarmEraseData, fleet.HarmEndJobs} }
+
+// configHarms returns the kinds of harm that a change can cause which replaces or deletes whole objects.
+func configHarms() []fleet.HarmKind {
+	return append(settingHarms(), fleet.HarmRestoreAccess, fleet.HarmDropChanges)
+}
+
 // acceptFlags accepts the kinds of harm that the flags of a command name.
 func (a *app) acceptFlags(cmd *cobra.Command) {
 	for _, kind := range harm.Kinds() {
@@ -66,10 +74,17 @@ func (a *app) acceptHarms(harms []fleet.Harm) error {
 		return t.inContext(usagef("%w; nothing was changed; to accept that, add --%s",
 			fleet.Harms(harms), strings.Join(kinds, " --")))
 	}
-	if err := printAside(a.root, harmLines(harms)); err != nil {
-		return err
+	return a.confirmHarms(harms, strings.ReplaceAll(strings.Join(kinds, " and "), "-", " "))
+}
+
+// confirmHarms shows harms at a terminal, asks whether to do what, and then accepts them.
+func (a *app) confirmHarms(harms []fleet.Harm, what string) error {
+	if a.isTerminal(a.root.InOrStdin()) {
+		if err := printAside(a.root, harmLines(harms)); err != nil {
+			return err
+		}
 	}
-	if err := a.confirm(a.root, false, strings.ReplaceAll(strings.Join(kinds, " and "), "-", " ")); err != nil {
+	if err := a.confirm(a.root, false, what); err != nil {
 		return err
 	}
 	a.accepts = slices.Concat(a.accepts, mapSlice(harms, func(h fleet.Harm) string { return h.ID }))

@@ -157,6 +157,7 @@ changes nothing. A revert that deletes something asks first.`,
 	}
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
+	harmFlags(cmd, configHarms()...)
 	return cmd
 }
 
@@ -183,7 +184,7 @@ use "samara revert".
 A warning names each rollout whose waves the rollback undoes. A rollout that is
 still running is paused first.
 
-A rollback that deletes something asks first, if input and output are terminals.
+A rollback that deletes something asks first.
 
 Secret files that have changed since are named and stay as they are, because one
 may have been replaced after a leak. --secrets restores them too, and deletes those
@@ -201,14 +202,14 @@ themselves come back with a deleted node, and otherwise stay, also with --secret
 				return err
 			}
 			rollback := sender(api.RollbackConfig, api.RollbackRequest{Revision: to, Secrets: secrets})
-			asks := !yes && a.isTerminal(cmd.InOrStdin()) && a.isTerminal(cmd.OutOrStdout())
 			what := fmt.Sprintf("roll back to revision %d and delete ", to)
-			return a.changeThatMayDelete(cmd, !asks, what, o, rollback)
+			return a.changeThatMayDelete(cmd, yes, what, o, rollback)
 		},
 	}
 	yesFlag(cmd, &yes)
 	cmd.Flags().BoolVar(&secrets, "secrets", false, "also restore secret files")
 	changeFlags(cmd, &o)
+	harmFlags(cmd, configHarms()...)
 	return cmd
 }
 

@@ -39,11 +39,13 @@ type importer struct {
 func (i *importer) flags(cmd *cobra.Command) {
 	yesFlag(cmd, &i.yes)
 	changeFlags(cmd, &i.options)
+	harmFlags(cmd, settingHarms()...)
 }
 
 // siteFlags is flags for the import of a whole site.
 func (i *importer) siteFlags(cmd *cobra.Command) {
 	i.flags(cmd)
+	harmFlags(cmd, fleet.HarmRestoreAccess)
 	i.isSite = true
 	f := cmd.Flags()
 	f.BoolVar(&i.noImages, "no-images", false,
@@ -95,6 +97,9 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		}
 	}
 	if err := i.confirm(cmd, i.yes, "apply these changes"); err != nil {
+		return err
+	}
+	if err := i.acceptHarms(plan.Harms); err != nil { // before the first image or secret is stored
 		return err
 	}
 	for _, image := range i.Images {
@@ -232,7 +237,7 @@ func (i *importer) setSecret(ctx context.Context, s importplan.Secret, o api.Cha
 	if err != nil {
 		return api.Change{}, err
 	}
-	return send(ctx, i.app, api.SetSecret, api.SecretContent{Path: s.Path, Content: content}, o)
+	return send(ctx, i.app, api.SetSecret, api.SecretContent{Path: s.Path, Content: content, Import: true}, o)
 }
 
 // trySecrets returns what storing the shared files would change, or why the cluster would refuse one of them.

@@ -213,6 +213,7 @@ all nodes and the secrets of deleted nodes, or the previous contents of --nodes.
 		ValidArgsFunction: a.completeArgs(1, previousSecrets),
 	}
 	forget := orOfNodes(cmd, fleet.SecretForget, (*api.Client).ForgetSecret)
+	harmFlags(cmd, fleet.HarmEraseData)
 	return a.removalCommand(cmd, "forget the previous content of secret ", forget)
 }
 
@@ -223,10 +224,12 @@ func newSecretDelete(a *app) *cobra.Command {
 		Short:   "Delete a file that is stored for templates",
 		Long: `Delete a file that is stored for templates. If no shared secret has that path,
 delete the own secrets of all nodes. The content is kept for "samara secret
-restore".`,
+restore". A secret that templates use is not deleted. If they only read it with
+Include, --erase-data deletes it, and they get an empty text.`,
 		Example: `  samara secret delete /etc/munge/munge.key
   samara secret delete /etc/krb5.keytab --nodes n1`,
 		Args: cobra.ExactArgs(1),
 	}
+	harmFlags(cmd, fleet.HarmEraseData)
 	return a.removalCommand(cmd, "delete secret ", orOfNodes(cmd, fleet.SecretDelete, (*api.Client).DeleteSecret))
 }

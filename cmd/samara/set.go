@@ -39,6 +39,7 @@ func (a *app) creationCommand(kind string, cmd *cobra.Command, patch func(args [
 	flags.add(a, cmd, kind)
 	helpAllFlag(cmd)
 	changeFlags(cmd, &o)
+	harmFlags(cmd, settingHarms()...)
 	return cmd
 }
 
@@ -75,6 +76,7 @@ func (a *app) newSet(kind string, cmd *cobra.Command) *cobra.Command {
 	remove.add(cmd)
 	a.completeRemovals(cmd)
 	changeFlags(cmd, &o)
+	harmFlags(cmd, settingHarms()...)
 	ignoredYesFlag(cmd)
 	return cmd
 }
@@ -99,6 +101,7 @@ func (a *app) newUnset(kind string, cmd *cobra.Command) *cobra.Command {
 	helpAllFlag(cmd)
 	a.completeUnset(cmd, flags.fields)
 	changeFlags(cmd, &o)
+	harmFlags(cmd, settingHarms()...)
 	ignoredYesFlag(cmd)
 	return cmd
 }
@@ -137,6 +140,7 @@ func (a *app) newDelete(kind string, cmd *cobra.Command) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		p := api.Patch{Kind: kind, Select: selected(args), Delete: true}
 		if yes || o.DryRun {
+			a.accepts = append(a.accepts, string(fleet.HarmDropChanges)) // a maintenance goes with its node
 			return a.patch(cmd, p, nil, o)
 		}
 		plan, err := a.preview(cmd, o, sender(api.PatchConfig, p))

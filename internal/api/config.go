@@ -185,7 +185,7 @@ func (h ConfigHandler) editConfig(ctx context.Context, r *Request, edit fleet.Ed
 		r.readNewest(ctx) // an edit that a lagging replica refuses would reach the leader unchecked
 		return h.Changer.Change(ctx, r, edit)
 	}
-	o := EditOptions{Applies: true, plainID: !prune}
+	o := EditOptions{Options: precheck.Options{Applies: true}, plainID: !prune}
 	return h.Changer.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		if !prune {
 			return edit, nil, nil

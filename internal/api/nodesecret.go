@@ -222,7 +222,6 @@ func (ch *Changer) changeNodeSecret(
 	if action == fleet.SecretForget {
 		nodes := cmp.Or(hostlist.Fold(c.Nodes), "deleted nodes")
 		done.Changed = []Difference{{Kind: "previous secret", Name: c.Path, Action: "delete", Nodes: nodes}}
-		done.Warnings = append(done.Warnings, nodesecrets.LeftoverWarnings(r.State, c)...)
 	}
 	return done, err
 }

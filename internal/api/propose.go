@@ -34,9 +34,6 @@ type Changer struct {
 type EditOptions struct {
 	precheck.Options
 
-	// Applies is set if the edit has whole objects from a client. They keep the fields that Samara wrote. Such an
-	// edit gets the conditions of onlyChanges, unless it has its own.
-	Applies bool
 	// Manager is the part of Samara that makes the edit for a user, such as fleet.ByPowerTrust.
 	Manager string
 	// Undo is what the edit undoes, for the history.

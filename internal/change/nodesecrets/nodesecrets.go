@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -118,8 +119,8 @@ func Plan(s fleet.State, action fleet.SecretAction, path string, nodes []string)
 	return c, nil
 }
 
-// LeftoverWarnings names the deleted nodes whose secret a command removes for good.
-func LeftoverWarnings(s fleet.State, c fleet.ChangeNodeSecret) []string {
+// CheckLeftovers returns a harm if a command removes the secret of deleted nodes for good.
+func CheckLeftovers(s fleet.State, c fleet.ChangeNodeSecret) error {
 	if !c.Leftovers {
 		return nil
 	}
@@ -132,8 +133,8 @@ func LeftoverWarnings(s fleet.State, c fleet.ChangeNodeSecret) []string {
 	if len(deleted) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("this also removes secret %s of the deleted %s, and no rollback brings that back; "+
-		"to keep it, name other nodes with --nodes", c.Path, fleet.NodeRange(deleted))}
+	return harm.Err(harm.New(fleet.HarmEraseData, deleted, "this also removes secret %s of the deleted %s, and no "+
+		"rollback brings that back; to keep it, name other nodes with --nodes", c.Path, fleet.NodeRange(deleted)))
 }
 
 // StoredPath returns the path under which a node has, or is to get, the secret that a path means on it. So

@@ -66,21 +66,6 @@ func (c Checker) checkRunning(_ context.Context, change rules.Change) ([]string,
 	return append(by.RunningWarnings(change.Edit.Refs(), runs), rules.FamilyWarnings(change, runs)...), nil
 }
 
-// warnOfMaintenances names the nodes whose maintenance ends because they are deleted.
-func warnOfMaintenances(_ context.Context, c rules.Change) ([]string, error) {
-	var ended []string
-	for m := range c.Before.Maintenances() {
-		isRenamed := func(r fleet.Rename) bool { return r.From == m.Node }
-		if !c.After.InMaintenance(m.Node) && !slices.ContainsFunc(c.Edit.Renames, isRenamed) {
-			ended = append(ended, m.Node)
-		}
-	}
-	if len(ended) == 0 {
-		return nil, nil
-	}
-	return []string{fleet.FoldNames(ended) + ": this ends their maintenance, and a rollback does not bring that back"}, nil
-}
-
 func warnOfNodeSecrets(_ context.Context, c rules.Change) ([]string, error) {
 	return nodesecrets.EditWarnings(c.Before, c.Edit), nil
 }

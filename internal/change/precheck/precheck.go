@@ -52,6 +52,9 @@ type Checker struct {
 
 // Options describe a change further than its command does. The zero value is an ordinary change.
 type Options struct {
+	// Applies is set if the edit has whole objects from a client. They keep the fields that Samara wrote. Such an
+	// edit is made on the condition that the objects which it replaces stay as they are, unless it has its own.
+	Applies bool
 	// Restores is set if the change brings back what was stored. The stricter rules then do not apply.
 	Restores bool
 	// Reverts is set if the change undoes another one, and so may bring back deleted nodes.
@@ -80,7 +83,8 @@ func (c Checker) checks(e fleet.Entry) []check {
 		ifNodesChange(c.checkDisks),
 		ifNodesChange(warnOfRollouts),
 		c.checkRunning,
-		warnOfMaintenances,
+		checkMaintenances,
+		c.checkRemovedKeys,
 		warnOfNodeSecrets,
 		ifNodesChange(c.warnOfRevoked),
 		ifNodesChange(c.checkMoves),
@@ -90,14 +94,24 @@ func (c Checker) checks(e fleet.Entry) []check {
 		c.proveFiles,
 	}
 	switch command := e.Command.(type) {
-	case fleet.Edit, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+	case fleet.Edit, fleet.SetOverlayVersion:
 		return configuration
+	case fleet.DeleteSecretFile:
+		return append([]check{c.checkSecretUse(command.Path)}, configuration...)
 	case fleet.SetSecretFile:
 		return append([]check{func(_ context.Context, change rules.Change) ([]string, error) {
 			return nodesecrets.CheckShared(change.Before, command.File.Path)
 		}}, configuration...)
-	case fleet.SetNodeSecrets, fleet.ChangeNodeSecret:
+	case fleet.SetNodeSecrets:
 		return []check{c.proveHeldFiles, c.proveFiles}
+	case fleet.ChangeNodeSecret:
+		loses := func(_ context.Context, change rules.Change) ([]string, error) {
+			return nil, nodesecrets.CheckLeftovers(change.Before, command)
+		}
+		if command.Action == fleet.SecretDelete {
+			loses = c.checkSecretUse(command.Path)
+		}
+		return []check{loses, c.proveHeldFiles, c.proveFiles}
 	case fleet.HoldNodes:
 		return []check{func(ctx context.Context, change rules.Change) ([]string, error) {
 			change.Nodes = command.Names

@@ -109,7 +109,7 @@ func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysC
 		return api.Change{}, err
 	}
 	upload := o.Manager.NewUpload(contents)
-	options := api.EditOptions{Options: precheck.Options{Contents: contents}, Applies: len(all.Edit.Puts) > 0}
+	options := api.EditOptions{Options: precheck.Options{Contents: contents, Applies: len(all.Edit.Puts) > 0}}
 	if len(contents) > 0 {
 		options.StoreContents = upload.Store
 	}
@@ -252,7 +252,7 @@ func (o editor) setSecret(ctx context.Context, r *api.Request, c api.SecretConte
 		return sealing.Unseal(key, stored.Sealed, sealing.AboutSecretFile+c.Path)
 	}
 	f := fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}
-	return o.changer.SetSecretFile(ctx, r, f, c.Content, unseal)
+	return o.changer.SetSecretFile(ctx, r, f, c, unseal)
 }
 
 func (o editor) setNodeSecrets(ctx context.Context, r *api.Request, c api.NodeSecretContents) (api.Change, error) {

@@ -97,6 +97,7 @@ func TestEachNodeHasItsOwnSecret(t *testing.T) {
 	h.prints(t, "the secrets of nodes n2,x are deleted too", "node", "delete", "x,n2", "--yes")
 	h.prints(t, "n2 (deleted)", "secret", "list")
 	h.prints(t, "also removes secret /etc/krb5.keytab of the deleted nodes n2,x", "secret", "forget", keytab, "--dry-run")
+	h.refused(t, 2, "add --erase-data", "secret", "forget", keytab, "--yes")
 	h.prints(t, "added secret /etc/krb5.keytab of n[1-2]", "rollback", before, "--yes")
 	h.wantKeytabs(t, "n1=Zq1first", "n2=Zq2second")
 	h.prints(t, "set secret /etc/other of x", "diff", before)
@@ -144,6 +145,15 @@ func (h *head) checksHeldNodes(t *testing.T) {
 	h.refused(t, 2, held, "secret", "restore", license)
 	h.refused(t, 2, held, "rollback", expired, "--secrets", "--yes")
 	h.prints(t, held, "secret", "delete", license, "--dry-run")
+	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/copy.ww", `{{ Include "`+license+`" }}`), "copy")
+	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/dated.ww", `{{ now.UnixNano }}`), "dated")
+	h.samara(t, "node", "set", "n[1-2]", "--system-overlays", "kerberos,copy,dated")
+	h.samara(t, "node", "hold", "n2")
+	h.samara(t, "node", "unset", "n2", "--system-overlays")
+	h.refused(t, 2, "is in use: nodes n[1-2] would lose its content in /etc/copy; nothing was changed",
+		"secret", "delete", license, "--yes")
+	h.samara(t, "secret", "set", "/etc/unused", good)
+	h.samara(t, "secret", "delete", "/etc/unused", "--yes")
 
 	// The import stores no shared secret if the cluster would refuse a later one.
 	disk := serverWithKeytabs(t, 1, `"/etc/first" }}{{ Include "`+license+`"`, "etc/unused%[1]d")
@@ -168,9 +178,14 @@ func TestTheImportStoresASharedSecretWhenNothingElseDiffers(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(disk, "etc/shared"), []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		h.prints(t, c.says, "import", "warewulf", "--yes", "--overwrite", disk)
+		h.prints(t, c.says, "import", "warewulf", "--yes", disk)
 		h.wantKeytabs(t, "n2="+c.content)
 	}
+	h.samara(t, "secret", "set", "/etc/shared", filepath.Join(directory(t, "here=set here"), "here"))
+	h.prints(t, "secret /etc/shared has another content in Warewulf", "import", "warewulf", "--yes", disk)
+	h.wantKeytabs(t, "n2=set here")
+	h.prints(t, "set secret /etc/shared", "import", "warewulf", "--yes", "--overwrite", disk)
+	h.wantKeytabs(t, "n2=second")
 	viewer := filepath.Join(t.TempDir(), "ci")
 	h.samara(t, "user", "add", "ci", "--role", "viewer", "--dir", viewer)
 	h.prints(t, "secret /etc/shared: to be stored", "import", "warewulf", "--overwrite", "--dry-run", disk,
@@ -209,14 +224,18 @@ func TestTheImportStoresASecretForEachNode(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(disk, "srv/n7/host-n7.keytab"), []byte("newer"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.prints(t, "nothing to change", "import", "warewulf", "--yes", disk)
-	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n7\n", "import", "warewulf", "--yes", "--overwrite", disk)
+	h.samara(t, "secret", "set", "/srv/n9/host-n9.keytab", filepath.Join(disk, "srv/n7/host-n7.keytab"))
+	out := h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n7\n", "import", "warewulf", "--yes", disk)
+	wantTexts(t, out, "keytab of node n9 has another content in Warewulf")
+	h.wantKeytabs(t, "n7=newer", "n9=newer")
+	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n9\n", "import", "warewulf", "--yes", "--overwrite", disk)
 	const own = "/srv/n8/host-n8.keytab" // as the template of n8 names it
 	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n8\n",
 		"secret", "set", own, filepath.Join(disk, "srv/n7/host-n7.keytab"))
 	h.prints(t, "of n8\n", "secret", "restore", own)
 	h.wantKeytabs(t, "n8=key of n8")
-	h.prints(t, "deleted secret /srv/{node}/host-{node}.keytab of n8\n", "secret", "delete", own, "--yes")
+	h.refused(t, 2, "node n8 would lose its content in "+keytab, "secret", "delete", own, "--yes")
+	h.prints(t, "deleted secret /srv/{node}/host-{node}.keytab of n8\n", "secret", "delete", own, "--yes", "--erase-data")
 	h.prints(t, "added secret /srv/{node}/host-{node}.keytab of n8\n", "secret", "restore", own, "--nodes", "n8")
 	h.prints(t, "set secret /srv/{node}/host-{node}.keytab of n8\n",
 		"secret", "set", own, filepath.Join(disk, "srv/n7/host-n7.keytab"), "--nodes", "n8")
