@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	overwriteParam = textParameter("overwrite",
-		"a field that Samara wrote and that the edit may change or remove, such as image, or all, or none; may be repeated")
+	overwriteParam = listParameter("overwrite",
+		"a field that Samara wrote and that the edit may change or remove, such as image, or all, or none")
 	managerParam = textParameter("manager",
 		"who found the values, so that an edit keeps them: power trust, or node hardware --save")
 )

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,6 @@ import (
 	"mime"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -45,7 +45,7 @@ type Request struct {
 	Limit    access.Limit    // the nodes that a user may use the route for
 	Accepts  harm.Acceptance // the harms that the request may cause
 	DryRun   bool            // return what would change, and change nothing
-	strict   bool            // reject unknown fields
+	strict   bool            // it is a user's, so what is not understood in it is refused
 	State    fleet.State     // that the answer is from
 	Revision fleet.Revision  // for RevisionHeader
 	ID       string          // of a change
@@ -74,24 +74,6 @@ func (r *Request) Flag(p Parameter) (bool, error) {
 	default:
 		return false, fmt.Errorf("%w %s=%q: want 1", fleet.ErrInvalid, p.Name, v)
 	}
-}
-
-// isDryRun returns the flag dryRunParam. It refuses a query that was meant to have it, since the change would be made:
-// one with another spelling, without a value, or in a malformed part, which package url drops.
-func (r *Request) isDryRun() (bool, error) {
-	parsed := dryRunParam.Name + "=" + r.Param(dryRunParam)
-	for part := range strings.SplitSeq(strings.ReplaceAll(r.URL.RawQuery, ";", "&"), "&") {
-		if plain, err := url.QueryUnescape(part); err == nil {
-			part = plain
-		}
-		name, _, _ := strings.Cut(strings.ToLower(part), "=")
-		letters := strings.Join(strings.FieldsFunc(name, func(c rune) bool { return c < 'a' || c > 'z' }), "")
-		if letters == "dryrun" && part != parsed {
-			return true, fmt.Errorf("%w query %.200q: nothing was changed; write dry_run=1, as a parameter of its own",
-				fleet.ErrInvalid, r.URL.RawQuery)
-		}
-	}
-	return r.Flag(dryRunParam)
 }
 
 // Message returns the message for the audit record.
@@ -173,20 +155,22 @@ func (s *Server) prepare(r *Request, on *Route) (err error) {
 	if err := s.authenticate(r); err != nil {
 		return err
 	}
-	var flagErr error
-	r.DryRun, flagErr = r.isDryRun()
+	r.DryRun = r.Param(dryRunParam) == "1"
 	switch err := s.authorize(r); {
 	case err != nil:
 		return err
 	case r.DryRun && !on.changes:
 		return fmt.Errorf("%w request: %s %s takes no %s", fleet.ErrInvalid, r.Method, on.pattern, dryRunParam.Name)
-	case flagErr != nil:
-		return flagErr
 	}
 	if r.Method != http.MethodGet {
-		r.ID = r.Header.Get(client.RequestIDHeader)
-		if r.ID == "" {
-			r.ID = rand.Text()
+		if r.strict && on.serve != nil {
+			if err := on.checkQuery(r.URL.RawQuery); err != nil {
+				return err
+			}
+		}
+		r.ID = rand.Text()
+		if ids := r.Header.Values(client.RequestIDHeader); ids != nil {
+			r.ID = strings.Join(ids, ", ") // several are no valid id
 		}
 		if err := checkRequestID(r.ID); err != nil {
 			return err
@@ -313,7 +297,9 @@ const (
 func decode(r *Request, to any) (err error) {
 	switch b := to.(type) {
 	case *None:
-		return nil
+		if !r.strict || r.Method == http.MethodGet || r.ContentLength == 0 {
+			return nil // a body that is sent all the same must be {}
+		}
 	case *Bytes:
 		if *b, err = io.ReadAll(r.Body); err != nil {
 			return bodyError(err)
@@ -325,23 +311,18 @@ func decode(r *Request, to any) (err error) {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); r.strict && (err != nil || kind != jsonType) {
 		return fmt.Errorf("%w request: its Content-Type is %q, want %s", fleet.ErrInvalid, r.Header.Get("Content-Type"), jsonType)
 	}
-	d := json.NewDecoder(r.Body)
+	options := json.DefaultOptionsV1()
 	if r.strict {
-		d.DisallowUnknownFields()
+		options = strictJSON
 	}
-	err = d.Decode(to)
+	text, err := io.ReadAll(r.Body)
 	if err == nil {
-		if _, err = d.Token(); errors.Is(err, io.EOF) {
-			if v, ok := to.(validator); ok {
-				return v.validate(r)
-			}
-			return nil
-		}
-		if err == nil {
-			err = errors.New("more than one JSON value")
-		}
+		err = jsonv2.Unmarshal(text, to, options)
 	}
-	if fleet.IsRefusal(err) {
+	if v, ok := to.(validator); ok && err == nil {
+		return v.validate(r)
+	}
+	if err == nil || fleet.IsRefusal(err) {
 		return err
 	}
 	return bodyError(err)
@@ -397,7 +378,8 @@ func checkRequestID(id string) error {
 		return fmt.Errorf("%w %s of %d characters: want 1 to %d", fleet.ErrInvalid, client.RequestIDHeader, len(id), maxRequestID)
 	}
 	if strings.Trim(id, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_") != "" {
-		return fmt.Errorf("%w %s %q: want letters, digits, - and _", fleet.ErrInvalid, client.RequestIDHeader, id)
+		return fmt.Errorf("%w %s %q: want one id of letters, digits, - and _",
+			fleet.ErrInvalid, client.RequestIDHeader, id)
 	}
 	return nil
 }

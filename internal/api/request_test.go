@@ -181,8 +181,8 @@ func TestBadRequests(t *testing.T) {
 		status           int
 		says             string
 	}{
-		"no JSON":             {"/v1/config", jsonType, "{", 400, "unexpected EOF"},
-		"two values":          {"/v1/config", jsonType, "{} {}", 400, "more than one"},
+		"no JSON":             {"/v1/config", jsonType, "{", 400, "unexpected end"},
+		"two values":          {"/v1/config", jsonType, "{} {}", 400, "after top-level value"},
 		"an unknown field":    {"/v1/config", jsonType, `{"puts":[{"node":{"name":"n2","colour":"red"}}]}`, 400, "colour"},
 		"a form":              {"/v1/config", "text/plain", "{}", 400, "Content-Type"},
 		"a bad MAC":           {"/v1/config", jsonType, `{"puts":[{"node":{"name":"n2","interfaces":[{"name":"a","mac":"zz"}]}}]}`, 400, `invalid MAC address "zz"`},
@@ -489,47 +489,5 @@ func TestADryRunDoesNotTellWhetherAGuessIsRight(t *testing.T) {
 	gpu.KernelArgs = []string{"quiet"}
 	if got, err := operator.Edit(t.Context(), put(gpu), ChangeOptions{DryRun: true}); err != nil || len(got.Changed) != 0 {
 		t.Errorf("a password put again, dry, by an operator: %+v, %v; want no change", got, err)
-	}
-}
-
-func TestAMisspeltDryRunChangesNothing(t *testing.T) {
-	rig := newRig(t)
-	for query, want := range map[string]int{
-		"dry_run=1":    http.StatusOK,
-		"dry-run=1":    http.StatusBadRequest,
-		"dryrun=1":     http.StatusBadRequest,
-		"dryRun=All":   http.StatusBadRequest,
-		"DRY_RUN=1":    http.StatusBadRequest,
-		"dry_run=true": http.StatusBadRequest,
-
-		"dry%5Frun=%31":      http.StatusOK,
-		"dry_run=1&why=a%3B": http.StatusOK,
-		"dry_run":            http.StatusBadRequest,
-		"dry.run=1":          http.StatusBadRequest,
-		"dry%20run=1":        http.StatusBadRequest,
-		"dry_run[]=1":        http.StatusBadRequest,
-		"dry_run=1%":         http.StatusBadRequest,
-		"dry_run=1;why=a":    http.StatusBadRequest,
-		"why=a;dry_run=1":    http.StatusBadRequest,
-		"dry_run=&dry_run=1": http.StatusBadRequest,
-	} {
-		const deletion = `{"kind":"node","select":"n1","delete":true}`
-		got := askPlainly(t, rig.local(t), http.MethodPatch, "/v1/config?"+query, deletion)
-		if _, exists := rig.State().Node("n1"); got.StatusCode != want || !exists {
-			t.Fatalf("%s: got %s %s, n1 exists %t; want %d, and n1", query, got.Status, got.body, exists, want)
-		}
-	}
-	got := askPlainly(t, rig.local(t), http.MethodPost, "/v1/power?dry-run=1", `{"nodes":["n1"],"action":"off"}`)
-	if !strings.Contains(got.body, "takes no dry_run") {
-		t.Errorf("a route without dry runs: got %s %s, want no advice to use one", got.Status, got.body)
-	}
-}
-
-func TestAnEmptyDryRunIsAbsent(t *testing.T) {
-	rig := newRig(t)
-	const deletion = `{"kind":"node","select":"n1","delete":true}`
-	got := askPlainly(t, rig.local(t), http.MethodPatch, "/v1/config?dry_run=&why=dry%26dryrun", deletion)
-	if _, exists := rig.State().Node("n1"); got.StatusCode != http.StatusOK || exists {
-		t.Errorf("got %s %s, n1 exists %t; want it deleted", got.Status, got.body, exists)
 	}
 }

@@ -98,11 +98,20 @@ type Parameter struct {
 	Description string  `json:"description"`
 	Required    bool    `json:"required,omitempty"`
 	Schema      *schema `json:"schema"`
+
+	Repeats bool `json:"-"` // a query may have it several times
 }
 
 // textParameter declares a query parameter. If any values are given, it must have one of them.
 func textParameter(name, doc string, values ...string) Parameter {
 	return Parameter{Name: name, In: "query", Description: doc, Schema: &schema{Type: "string", Enum: values}}
+}
+
+// listParameter declares a query parameter that may be repeated.
+func listParameter(name, doc string) Parameter {
+	p := textParameter(name, doc+"; may be repeated")
+	p.Repeats = true
+	return p
 }
 
 // flagParameter declares a query parameter that is "1" or absent.

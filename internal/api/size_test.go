@@ -84,7 +84,7 @@ func TestALargePatchIsRefusedOrAcceptedAtLittleCost(t *testing.T) {
 		"2,000 users":            {add(numbered(2000, "resources.localusers", `{"name":"u#","uid":1#}`)), "<nil>"},
 		"6,000 unnamed items":    {add(numbered(6000, "resources.r", "#")), "<nil>"},
 		"one item, often":        {add(numbered(many, "resources.r", `{"a":1}`)), "<nil>"},
-		"one field, often":       {set("full", numbered(many, "bios.b1", "v#")...), "<nil>"},
+		"one field, often":       {set("full", numbered(many, "bios.b1", "v")...), "<nil>"},
 		"fields that are absent": {set("full", numbered(many, "bios.x#", "")...), "<nil>"},
 		"a baseline is removed": {
 			Patch{Kind: "profile", Select: "full", Remove: numbered(fleet.MaxBaseline, "bios.b#", "")}, "<nil>",

@@ -54,6 +54,9 @@ type Result struct {
 
 // Apply returns what p changes in a state. It stops when ctx ends.
 func (p Patch) Apply(ctx context.Context, s fleet.State, observed selection.Observer) (Result, error) {
+	if err := p.checkConflicts(); err != nil {
+		return Result{}, err
+	}
 	edit, err := p.selected(s, observed)
 	if err != nil || p.Delete || p.Rename != "" {
 		return Result{Edit: edit}, err
@@ -73,6 +76,26 @@ func (p Patch) Apply(ctx context.Context, s fleet.State, observed selection.Obse
 		e.warnf("%s: 0 is not stored, because it is the default and overrides nothing", strings.Join(idle, ", "))
 	}
 	return Result{Edit: edit, Series: e.series, Warnings: e.warnings}, nil
+}
+
+// checkConflicts refuses a patch of which one part would undo another. Its errors have no values, which may be secret.
+func (p Patch) checkConflicts() error {
+	removed, values := map[FieldValue]bool{}, map[string]string{}
+	for _, v := range p.Remove {
+		removed[v] = true
+	}
+	for _, v := range p.Set {
+		earlier, repeated := values[v.Field]
+		if repeated && earlier != v.Value || v.Value != "" && removed[FieldValue{Field: v.Field}] {
+			return fmt.Errorf("%w patch: %.100q is changed in two ways; keep one of them", fleet.ErrInvalid, v.Field)
+		}
+		values[v.Field] = v.Value
+	}
+	if at := slices.IndexFunc(p.Add, func(v FieldValue) bool { return removed[v] }); at >= 0 {
+		return fmt.Errorf("%w patch: an item of %.100q is both added and removed; keep one of these",
+			fleet.ErrInvalid, p.Add[at].Field)
+	}
+	return nil
 }
 
 // selected returns what p deletes or renames, or else the objects whose fields it sets.
