@@ -95,25 +95,6 @@ func (a typedAnswer) Read(p []byte) (int, error) {
 	return a.Reader.Read(p)
 }
 
-func TestConditionThatSparesNoNodeIsWarnedOf(t *testing.T) {
-	_, client := serveFakeController(t)
-	e := environment{socket: client.Addresses()[0], isTerminal: func(any) bool { return false }}
-	if got := runIn(t, e, "", "node", "add", "n[1-2]", "--rack", "r1"); got.status != 0 {
-		t.Fatalf("%+v", got)
-	}
-	for _, command := range []string{
-		"node list", "node delete --dry-run", "node set --comment x", "power off --dry-run", "node hold",
-		"problem silence node-silent --for 1h --reason repair",
-	} {
-		for selection, want := range map[string]int{"&rack!=r11": 1, "&rack!=r1": 0} {
-			got := runIn(t, e, "", append(strings.Fields(command), selection)...)
-			if strings.Count(got.stderr, "leaves out no node") != want {
-				t.Errorf("samara %s %s: %q, want %d warnings", command, selection, got.stderr, want)
-			}
-		}
-	}
-}
-
 func TestRollbackThatDeletesAsksOnATerminal(t *testing.T) {
 	const question = "roll back to revision 1 and delete node n[1-2]? [y/N]"
 	n3 := []fleet.Node{{Name: "n3"}}

@@ -103,8 +103,6 @@ func newNodeHardware(a *app) *cobra.Command {
 		cmd.MarkFlagsMutuallyExclusive("parts", "bios", "baseline", "outliers", "save-baseline", counts)
 	}
 	a.failEmptyFlag(cmd)
-	warnOfEmpty(cmd, "save")
-	refuseEmpty(cmd, "save-baseline")
 	a.completeFlagNames(cmd, "save", profileNames)
 	a.completeFlagNames(cmd, "save-baseline", profileNames)
 	changeFlags(cmd, &o.ChangeOptions)
@@ -120,7 +118,7 @@ func (a *app) runHardware(cmd *cobra.Command, selection string, o hardwareFlags)
 	}
 	saves := o.profile != "" || o.baselineProfile != ""
 	nodes, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) ([]api.NodeView, error) {
-		return c.ListNodes(ctx, api.NodeQuery{Select: selection, AllowEmpty: !saves && !a.failEmpty})
+		return c.ListNodes(ctx, api.NodeQuery{Select: selection, AllowEmpty: !saves && !a.failEmpty, ForChange: saves})
 	})
 	switch {
 	case err != nil:

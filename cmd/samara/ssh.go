@@ -84,7 +84,8 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 	var nodes []api.NodeView
 	var keys api.HostFiles
 	if err := s.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		if nodes, err = nodesToActOn(ctx, cmd, c, api.NodeQuery{Select: joinArgs(selected)}); err == nil {
+		query := api.NodeQuery{Select: joinArgs(selected), ForChange: true}
+		if nodes, err = nodesToActOn(ctx, cmd, c, query); err == nil {
 			keys, err = c.HostFilesOf(ctx, namesOfNodes(nodes))
 		}
 		return err

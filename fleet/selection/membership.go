@@ -2,12 +2,9 @@ package selection
 
 import (
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/hostlist"
 )
 
 // A Membership reports whether a selection has a node of a state. The node must have the settings of its profiles.
@@ -36,37 +33,22 @@ func (s Selection) Membership() (Membership, error) {
 }
 
 // Among is Matches for a user who may see only the nodes of c, and must not learn what else exists. What none of them
-// has is no error, and matches nothing. An exception that leaves out none of them may be mistyped, and gets a warning.
-func (s Selection) Among(c Cluster) (names, warnings []string, err error) {
+// has is no error, and matches nothing.
+func (s Selection) Among(c Cluster) (names []string, err error) {
 	v, isAdded, isExcepted := newView(c), anyOf(s.from), anyOf(s.without)
 	names = slices.DeleteFunc(slices.Clone(v.places[all]), func(name string) bool {
 		return len(s.from) > 0 && !isAdded(*v.nodes[name]) || isExcepted(*v.nodes[name])
 	})
-	var idle []string
 	for _, condition := range s.only {
 		holds, err := v.holds(condition)
 		if errors.Is(err, fleet.ErrNotFound) {
 			holds = func(*fleet.Node) bool { return false }
 		} else if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		names = slices.DeleteFunc(names, func(name string) bool { return holds(v.nodes[name]) == condition.not })
-		if condition.not && !slices.ContainsFunc(v.places[all], func(name string) bool { return holds(v.nodes[name]) }) {
-			idle = append(idle, "&"+condition.field+"!="+condition.value)
-		}
 	}
-	for _, one := range s.without {
-		switch {
-		case one.names == nil && len(v.places[one.place]) == 0:
-			idle = append(idle, "!@"+one.place)
-		case one.names != nil && !slices.ContainsFunc(one.names, func(name string) bool { return v.nodes[name] != nil }):
-			idle = append(idle, "!"+hostlist.Fold(one.names))
-		}
-	}
-	if len(idle) > 0 {
-		warnings = []string{fmt.Sprintf("%+.200q leaves out none of your nodes; check it", strings.Join(idle, ","))}
-	}
-	return names, warnings, nil
+	return names, nil
 }
 
 // anyOf returns a function that reports whether any of some sources has a node.

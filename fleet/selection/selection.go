@@ -18,7 +18,6 @@ package selection
 
 import (
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 
@@ -258,22 +257,43 @@ func (s Selection) Of(c Cluster) ([]string, error) {
 	return chosen, err
 }
 
-// Warnings returns one for each condition such as &rack!=r1 whose value no node has. That is valid, but a typing error
-// in it selects the nodes that it was meant to spare. nodes are those of Cluster.Nodes.
-func (s Selection) Warnings(nodes iter.Seq[fleet.Node]) (warnings []string) {
-	for _, c := range s.only {
-		if !c.not || c.field == profileField || isObserved(c.field) { // Of checks their values
+// Excludes reports whether s has an exception or a negated condition.
+func (s Selection) Excludes() bool {
+	return len(s.without) > 0 || slices.ContainsFunc(s.only, func(c condition) bool { return c.not })
+}
+
+// Warnings returns one for each item that is to leave nodes out by a name, or a value of a setting, that no node of c
+// has. A typing error there selects the nodes that were to be spared, so a change must refuse such a selection. Observed
+// values come and go, and get no warning. Neither does a name that s itself adds, such as that of a gap in a range.
+func (s Selection) Warnings(c Cluster) (warnings []string) {
+	if !s.Excludes() {
+		return nil
+	}
+	v, added := newView(c), map[string]bool{}
+	warn := func(item string) {
+		const text = "%+.200q leaves out no node, since none of your nodes matches it; correct it, or remove it"
+		warnings = append(warnings, fmt.Sprintf(text, item))
+	}
+	for _, one := range s.only {
+		if !one.not || isObserved(one.field) {
 			continue
 		}
-		found := false
-		for n := range nodes {
-			if found = c.isValueOf(&n); found {
-				break
-			}
+		holds, err := v.holds(one)
+		if err != nil || !slices.ContainsFunc(v.places[all], func(name string) bool { return holds(v.nodes[name]) }) {
+			warn("&" + one.field + "!=" + one.value)
 		}
-		if !found {
-			item := "&" + c.field + "!=" + c.value
-			warnings = append(warnings, fmt.Sprintf("%+.200q leaves out no node: none has that value; check it", item))
+	}
+	for _, one := range s.from {
+		for _, name := range one.names {
+			added[name] = true
+		}
+	}
+	isKnown := func(name string) bool { return added[name] || v.nodes[name] != nil }
+	for _, one := range s.without {
+		if unknown := slices.DeleteFunc(slices.Clone(one.names), isKnown); len(unknown) > 0 {
+			warn("!" + hostlist.Fold(unknown))
+		} else if one.names == nil && len(v.places[one.place]) == 0 {
+			warn("!@" + one.place)
 		}
 	}
 	return warnings

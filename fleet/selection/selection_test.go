@@ -59,15 +59,21 @@ func TestLabelsSelectNodes(t *testing.T) {
 
 func TestWarningsNameValuesThatNoNodeHas(t *testing.T) {
 	for text, want := range map[string][]string{
-		"&rack!=r44":                      {"&rack!=r44"},
-		"n1,&tags.role!=logn,&rack!=r4":   {"&tags.role!=logn"},
-		"&rack!=r44,&comment!=a\nb":       {"&rack!=r44", `&comment!=a\nb`},
-		"n1,&tags.role!=login":            nil,
-		"&rack=r44":                       nil,
-		"&state!=failing,&profile!=quiet": nil,
+		"&rack!=r44":                    {"&rack!=r44"},
+		"n1,&tags.role!=logn,&rack!=r4": {"&tags.role!=logn"},
+		"&rack!=r44,&comment!=a\nb":     {"&rack!=r44", `&comment!=a\nb`},
+		"n1,&tags.role!=login":          nil,
+		"&rack=r44":                     nil,
+		"&state!=failing,&model!=none":  nil,
+		"&rack!=R4":                     {"&rack!=R4"},
+		"&group!=gone,&profile!=gone":   {"&group!=gone", "&profile!=gone"},
+		"@all,!@r44,!@r4":               {"!@r44"},
+		"n[1-2],!n01":                   {"!n01"},
+		"n[1-2],!n[1,98-99]":            {"!n[98-99]"},
+		"n[97-99],!n98":                 nil,
 	} {
 		s, err := Parse(text)
-		got := s.Warnings(slices.Values(hall().Nodes))
+		got := s.Warnings(hall())
 		if err != nil || !slices.EqualFunc(got, want, strings.Contains) {
 			t.Errorf("%q: %q, %v; want warnings of %q", text, got, err, want)
 		}

@@ -135,10 +135,11 @@ func TestSelectionOfALimitedTechnician(t *testing.T) {
 	_, tim := limitedRig(t)
 	for text, want := range map[string]string{
 		"@all":              "n1 n3",
-		"&rack!=r2":         "n1 n3",
+		"&rack!=r2":         "invalid", // a rack outside the limit must look like a mistyped one
 		"n1,stor1,!stor1":   "n1",
 		"@r1,@r2":           "n1 n3",
-		"@all,!n3,!@r2":     "n1",
+		"@all,!n3":          "n1",
+		"@all,!n3,!@r2":     "invalid",
 		"@all,&rack=r1,!n1": "n3",
 		"@r2":               "forbidden",
 		"n1,stor1":          "forbidden",

@@ -18,10 +18,9 @@ type HardwareRequest struct {
 }
 
 func (h HardwareHandler) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
-	r.checkSelection(body.Select)
 	var warnings []string
 	fill := func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
-		names, err := patch.SelectNodes(state, r.observer(state), body.Select)
+		names, err := r.selectNodes(body.Select)
 		if err != nil {
 			return edit, nil, err
 		}

@@ -19,7 +19,7 @@ import (
 
 var (
 	listNodes = Endpoint[None, []NodeView]{route: "GET /v1/nodes", allow: viewers, scoped: true, reads: consistentRead,
-		query: []Parameter{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
+		query: []Parameter{selectParam, emptyParam, forChangeParam, resolvedParam, briefParam, limitParam, AfterParam},
 		doc:   "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios."}
 	getNode = Endpoint[None, NodeView]{route: "GET /v1/nodes/{node}", allow: viewers, scoped: true, reads: consistentRead,
 		query: []Parameter{resolvedParam},
@@ -65,6 +65,9 @@ var (
 	briefParam    = flagParameter("brief",
 		"without the fields that take most room, such as interfaces, bmc, tags and resources")
 	emptyParam = flagParameter("allow_empty", "a selection without nodes gives an empty list, not the error not_found")
+
+	forChangeParam = flagParameter("for_change",
+		"the nodes are to be changed, so an exclusion that matches no node is an error, not a warning")
 )
 
 // A NodeView is a node without secrets, and its state.
@@ -183,6 +186,7 @@ type NodeQuery struct {
 	After      string // only those whose names come after that one
 	Limit      int    // at most so many, up to 10,000: fewer are the last ones. 0 is no limit
 	AllowEmpty bool   // Select may leave no node. Only for what reads: nothing must be done to an empty selection
+	ForChange  bool   // something will be done to the nodes, so Select is checked like that of a change
 
 	// Brief leaves out what takes most of the room: addresses, interfaces, the BMC, kernel arguments, tags, resources,
 	// found hardware and revisions. Older controllers send them all the same.
@@ -191,12 +195,13 @@ type NodeQuery struct {
 
 func (q NodeQuery) values() url.Values {
 	return params{
-		resolvedParam: !q.Unresolved,
-		selectParam:   q.Select,
-		emptyParam:    q.AllowEmpty,
-		briefParam:    q.Brief,
-		AfterParam:    q.After,
-		limitParam:    q.Limit,
+		resolvedParam:  !q.Unresolved,
+		selectParam:    q.Select,
+		emptyParam:     q.AllowEmpty,
+		forChangeParam: q.ForChange,
+		briefParam:     q.Brief,
+		AfterParam:     q.After,
+		limitParam:     q.Limit,
 	}.query()
 }
 

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"iter"
+	"net/http"
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -14,11 +15,19 @@ import (
 
 // This file evaluates the selections of nodes in requests, and keeps them to the user's limit.
 
-// checkSelection adds the warnings about a selection of nodes to the answer. Whoever evaluates it reports its errors.
-func (r *Request) checkSelection(text string) {
-	if s, err := selection.Parse(text); err == nil {
-		r.warnings = append(r.warnings, s.Warnings(r.State.ResolveAll())...)
+// checkSelection refuses a selection with an exclusion that may be mistyped. The answer to a read only warns of it.
+// Call it after the selection was evaluated without an error.
+func (r *Request) checkSelection(text string) error {
+	s, err := selection.Parse(text)
+	if err != nil || !s.Excludes() {
+		return nil
 	}
+	warnings := s.Warnings(r.Limit.Cluster(r.State, r.observer(r.State)))
+	if len(warnings) > 0 && (r.Method != http.MethodGet || r.Has(forChangeParam)) {
+		return fmt.Errorf("%w selection: %s", fleet.ErrInvalid, warnings[0])
+	}
+	r.warnings = append(r.warnings, warnings...)
+	return nil
 }
 
 // observer returns what selections ask about the nodes of a state.
@@ -36,19 +45,20 @@ func (r *Request) selectNodes(text string) ([]string, error) {
 	return names, err
 }
 
-// chooseNodes returns the nodes of a selection in the state of a request, and adds warnings about it to the answer. A
+// chooseNodes returns the nodes of a selection in the state of a request, and checks it with checkSelection. A
 // limited user may name only their own nodes. Of a rack, a group or a condition, they get their own.
-func (r *Request) chooseNodes(text string, choose chooser) ([]string, error) {
+func (r *Request) chooseNodes(text string, choose chooser) (names []string, err error) {
 	if r.Limit.IsAll() {
-		r.checkSelection(text)
-		return choose(r.State, r.observer(r.State), text)
+		names, err = choose(r.State, r.observer(r.State), text)
+	} else if err = r.permitNamed(text); err == nil {
+		var warnings []string
+		names, warnings, err = r.Limit.Select(r.State, r.observer(r.State), text)
+		r.warnings = append(r.warnings, warnings...)
 	}
-	if err := r.permitNamed(text); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	own, warnings, err := r.Limit.Select(r.State, r.observer(r.State), text)
-	r.warnings = append(r.warnings, warnings...)
-	return own, err
+	return names, r.checkSelection(text)
 }
 
 // selectedOrOwn returns the nodes that the query of r selects, or all that the caller sees if it has no selection.

@@ -161,8 +161,10 @@ func (r *Request) CheckGrant(holder string, g fleet.Grant) error {
 	if err := access.CheckGrant(holder, g); err != nil || g.Nodes == "" {
 		return err
 	}
-	r.checkSelection(g.Nodes)
 	names, err := patch.MatchNodes(r.State, nil, g.Nodes)
+	if err == nil {
+		err = r.checkSelection(g.Nodes)
+	}
 	if err != nil {
 		return fmt.Errorf("nodes of %s: %w", holder, err)
 	}

@@ -109,6 +109,13 @@ func (l Limit) Keep(state fleet.State, names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !l.Has(state, name) })
 }
 
+// Cluster returns what a user with the limit l selects from.
+func (l Limit) Cluster(state fleet.State, o selection.Observer) selection.Cluster {
+	return selection.Cluster{
+		Nodes: slices.Collect(l.Nodes(state)), Profiles: slices.Collect(state.Profiles()), Observed: o,
+	}
+}
+
 // Select returns the nodes of l in a selection, which may be none, and warnings. Neither depends on other nodes, so
 // they confirm no guess about those. The exception is a warning that a rack or group with nodes of l has further ones.
 func (l Limit) Select(state fleet.State, o selection.Observer, text string) (own, warnings []string, err error) {
@@ -117,9 +124,7 @@ func (l Limit) Select(state fleet.State, o selection.Observer, text string) (own
 		own, err = patch.MatchNodes(state, o, text)
 		return l.Keep(state, own), nil, err
 	}
-	own, warnings, err = s.Among(selection.Cluster{
-		Nodes: slices.Collect(l.Nodes(state)), Profiles: slices.Collect(state.Profiles()), Observed: o,
-	})
+	own, err = s.Among(l.Cluster(state, o))
 	if len(own) > 0 && strings.HasPrefix(text, "@") && !strings.Contains(text, ",") {
 		if all, _ := patch.MatchNodes(state, o, text); len(all) > len(own) {
 			warnings = append(warnings, fmt.Sprintf("%+.200q also has %s outside your limit; they are left out",
