@@ -1,7 +1,7 @@
 package main
 
 // This file has the checks for flags whose empty value would be ignored, or would stand for everything. Such a value
-// comes from a shell variable that is not set.
+// comes from a shell variable that is not set. A command that changes something refuses it, unless it clears a setting.
 
 import (
 	"slices"
@@ -14,13 +14,17 @@ import (
 const (
 	emptyRefused = "empty-refused"
 	emptyWarned  = "empty-warned"
+	emptyClears  = "empty-clears"
 )
 
-// refuseEmpty makes an empty value of these flags an error.
+// refuseEmpty makes an empty value of these flags an error, also in a command that only reads.
 func refuseEmpty(cmd *cobra.Command, names ...string) { annotateFlags(cmd, emptyRefused, names...) }
 
-// warnOfEmpty makes an empty value of these flags a warning. A release has accepted such a value, so it stays valid.
+// warnOfEmpty makes an empty value of these flags a warning, in a command that only reads.
 func warnOfEmpty(cmd *cobra.Command, names ...string) { annotateFlags(cmd, emptyWarned, names...) }
+
+// clearByEmpty declares that an empty value of these flags clears a setting.
+func clearByEmpty(cmd *cobra.Command, names ...string) { annotateFlags(cmd, emptyClears, names...) }
 
 func annotateFlags(cmd *cobra.Command, annotation string, names ...string) {
 	for _, name := range names {
@@ -30,12 +34,14 @@ func annotateFlags(cmd *cobra.Command, annotation string, names ...string) {
 	}
 }
 
-// checkEmptyFlags refuses the empty flags of cmd, or warns of them, as they are annotated.
+// checkEmptyFlags refuses the empty flags of cmd, or warns of them.
 func checkEmptyFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
+		_, isField := f.Value.(*namedValue)
+		checksItself := isField || f.Value.Type() == "func" || cmd.Root().PersistentFlags().Lookup(f.Name) == f
 		switch {
-		case err != nil || !isEmptyFlag(f):
-		case f.Annotations[emptyRefused] != nil:
+		case err != nil || checksItself || !isEmptyFlag(f) || f.Annotations[emptyClears] != nil:
+		case f.Annotations[emptyRefused] != nil || changesSomething(cmd):
 			err = emptyFlagError(f)
 		case f.Annotations[emptyWarned] != nil:
 			err = printWarnings(cmd, "--"+f.Name+" is empty, and is ignored")

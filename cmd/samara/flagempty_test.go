@@ -1,8 +1,6 @@
 package main
 
 import (
-	"errors"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -61,22 +59,73 @@ func TestEmptyValuesWidenNothing(t *testing.T) {
 	}
 }
 
-func TestEmptyValuesThatAReleaseTookAreWarnedOf(t *testing.T) {
-	_, e := fakeCluster(t)
-	dir := t.TempDir()
-	hosts := filepath.Join(dir, "hosts")
-	if err := errors.Join(writeRoot(dir), os.WriteFile(hosts, []byte("10.1.0.20 n9\n"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	mustRun(t, e, "image import "+filepath.Join(dir, "debian.tar")+" debian", "node add n1 --image debian")
-	for _, line := range []string{
-		"export --revision _", "history --before _", "diff 1 _", "node hardware n1 --save _",
-		"import hosts " + hosts + " --only _ --dry-run", "rollout start --reboot n1 --canaries _ --dry-run",
+func TestChangesRefuseFlagsThatTheyWouldDrop(t *testing.T) {
+	m, e := fakeCluster(t)
+	mustRun(t, e, "node add n1 --tag a=1", "profile add gpu")
+	before := m.State().Revision()
+	const empty, several = " is empty; give it a value", " takes one value and is given several; give it once"
+	for line, want := range map[string]string{
+		"rollout start --reboot n1 --canaries _":             "--canaries" + empty,
+		"import hosts hosts --only _":                        "--only" + empty,
+		"node hardware n1 --save _":                          "--save" + empty,
+		"node set n1 --rack r1 -m _":                         "--message" + empty,
+		"operation skip n1 --operation _":                    "--operation" + empty,
+		"secret delete /etc/key --nodes _":                   "--nodes" + empty,
+		"node delete n1 -y --dry-run --dry-run=false":        "--dry-run" + several,
+		"node set n1 --netname a --interface b --mtu 9000":   "--interface" + several,
+		"node set n1 --ip 10.1.0.20 --ipaddr 10.1.0.21":      "--ip" + several,
+		"node set n1 --rack r1 --rack _":                     "--rack" + several,
+		"image prune --older-than 30d --older-than 1d":       "--older-than" + several,
+		"node identify n1 --context a --context b":           "--context" + several,
+		"node set n1 --tag a=2 --tag a=3":                    "a has several values",
+		"node set n1 --kernelargs a --kernelargs _":          "with and without a value",
+		"node set n1 --tag a=2 --remove-tag a":               `"tags.a" is changed in two ways`,
+		"node set n1 --add-profile gpu --remove-profile gpu": "both added and removed",
 	} {
-		if got := runLine(t, e, line); got.status != exitOK || !strings.Contains(got.stderr, " is empty, and ") {
+		got := runLine(t, e, line)
+		if got.status != exitInvalid || !strings.Contains(got.stderr, want) || m.State().Revision() != before {
+			t.Errorf("samara %s: %+v, want %q and no change", line, got, want)
+		}
+	}
+	mustRun(t, e, "node set n1 --rack _ --comment _", "network set boot --gateway _ --dns _ --domain _",
+		"cluster set --node-upload _ --dns-forward _ --max-starting _")
+}
+
+func TestReadsOnlyWarnOfFlagsThatTheyDrop(t *testing.T) {
+	_, e := fakeCluster(t)
+	for _, line := range []string{"export --revision _", "history --before _", "diff 1 _", "node list -o csv -o json"} {
+		if got := runLine(t, e, line); got.status != exitOK || !strings.Contains(got.stderr, "warning: ") {
 			t.Errorf("samara %s: %+v, want a success with a warning", line, got)
 		}
 	}
+}
+
+func TestChangesRefuseAnExclusionThatSparesNoNode(t *testing.T) {
+	m, e := fakeCluster(t)
+	mustRun(t, e, "node add n1 --rack r1", "node add n2 --rack r2", "profile add unused")
+	before := m.State().Revision()
+	for _, selection := range []string{"&rack!=r01", "&rack!=R1", "&tags.a!=b", "&profile!=unused", "n[1-2],!n01"} {
+		for _, command := range []string{
+			"node delete -y", "node set --comment x", "node set --comment x --dry-run", "power off -y", "reboot -y",
+			"reboot --drain -y", "power on", "node identify", "node refresh", "node discover", "node hold", "node edit",
+			"node hardware --fill", "node hardware --save unused", "maintenance start -m fan",
+			"problem silence node-silent --for 1h --reason repair",
+		} {
+			got := runLine(t, e, command+" "+selection)
+			refused := got.status == exitInvalid && strings.Contains(got.stderr, "leaves out no node")
+			if !refused || m.State().Revision() != before {
+				t.Errorf("samara %s %s: %+v, want it refused", command, selection, got)
+			}
+		}
+		for _, command := range []string{"node list", "node hardware"} {
+			got := runLine(t, e, command+" "+selection)
+			if got.status != exitOK || strings.Count(got.stderr, "leaves out no node") != 1 {
+				t.Errorf("samara %s %s: %+v, want a success with one warning", command, selection, got)
+			}
+		}
+	}
+	mustRun(t, e, "node set &rack!=r1 --comment x", "node set &state!=failing --comment y", "node add n[3-5],!n4",
+		"power off n[1-5],!n4 --dry-run")
 }
 
 func TestEmptyServerDoesNotLeaveAContext(t *testing.T) {

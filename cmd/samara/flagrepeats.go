@@ -101,13 +101,28 @@ func (v linesValue) Set(s string) error {
 	return nil
 }
 
-// checkFlagValues makes all commands check what pflag has made of args. They warn if a flag that takes one value is
-// given several, and refuse to run if a flag has taken --dry-run for its value, as in "-m $UNSET --dry-run".
+// changesSomething reports whether cmd can change the cluster or its machines.
+func changesSomething(cmd *cobra.Command) bool {
+	has := func(flag string) bool { return cmd.Flags().Lookup(flag) != nil }
+	others := []string{"init", "controller join", "controller transfer", "node identify", "node refresh", "ssh"}
+	return has("dry-run") || has("yes") || has("message") ||
+		slices.Contains(others, strings.TrimPrefix(cmd.CommandPath(), "samara "))
+}
+
+// checkFlagValues makes all commands check what pflag has made of args. If a flag that takes one value is given
+// several, those that change something refuse to run, and the others warn. They also refuse if a flag has taken
+// --dry-run for its value, as in "-m $UNSET --dry-run".
 func checkFlagValues(root *cobra.Command, args []string) {
 	next := root.PersistentPreRunE
 	root.PersistentPreRunE = func(cmd *cobra.Command, positional []string) error {
-		if err := printWarnings(cmd, repeatedFlags(cmd, args)...); err != nil {
-			return err
+		for _, name := range repeatedFlags(cmd, args) {
+			text := "--" + name + " takes one value and is given several"
+			if changesSomething(cmd) {
+				return usagef("%s; give it once", text)
+			}
+			if err := printWarnings(cmd, text+"; only the last one counts"); err != nil {
+				return err
+			}
 		}
 		at, f := slices.Index(args, "--dry-run"), cmd.Flags().Lookup("dry-run")
 		if at > 0 && f != nil && !f.Changed && !slices.Contains(positional, "--dry-run") {
@@ -120,8 +135,8 @@ func checkFlagValues(root *cobra.Command, args []string) {
 	}
 }
 
-// repeatedFlags returns the warnings. They leave out the values, which may be passwords.
-func repeatedFlags(cmd *cobra.Command, args []string) (warnings []string) {
+// repeatedFlags returns the names of the flags that take one value and are given different ones.
+func repeatedFlags(cmd *cobra.Command, args []string) (names []string) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.SetNormalizeFunc(cmd.Flags().GetNormalizeFunc())
@@ -138,18 +153,17 @@ func repeatedFlags(cmd *cobra.Command, args []string) (warnings []string) {
 				return nil
 			}
 		default:
-			if v.Type() == "func" {
+			if v.Type() == "func" && strings.HasSuffix(f.Usage, "(repeatable)") {
 				return nil
 			} else if v.Type() != "string" {
 				target = f
 			}
 		}
-		warning := "--" + f.Name + " takes one value and is given several; only the last one counts"
-		if earlier, given := values[target]; given && earlier != value && !slices.Contains(warnings, warning) {
-			warnings = append(warnings, warning)
+		if earlier, given := values[target]; given && earlier != value && !slices.Contains(names, f.Name) {
+			names = append(names, f.Name)
 		}
 		values[target] = value
 		return nil
 	})
-	return warnings
+	return names
 }

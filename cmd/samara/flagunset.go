@@ -103,7 +103,6 @@ func (o *unsetFlags) add(cmd *cobra.Command, kind string) {
 // changes returns what the flags of cmd unset: fields, or whole parts if no flag names a field.
 func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 	var out []fieldChange
-	var empty error // of a flag that, with a value, would remove less than a whole part
 	add := func(flag, path string, keys ...string) error {
 		c, err := o.change(flag, path, "", keys...)
 		out = append(out, c)
@@ -111,9 +110,6 @@ func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 	}
 	for _, field := range o.fields {
 		if name := field.name; field.hasKeys() {
-			if f := cmd.Flag(name); isEmptyFlag(f) {
-				empty = emptyFlagError(f)
-			}
 			keys, err := cmd.Flags().GetStringSlice(name)
 			for _, key := range keys {
 				err = errors.Join(err, add(name, field.Path, key))
@@ -132,12 +128,6 @@ func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 	}
 	if len(out) > 0 {
 		return out, nil
-	}
-	if f := cmd.Flag("partition"); isEmptyFlag(f) {
-		empty = emptyFlagError(f)
-	}
-	if empty != nil {
-		return nil, empty
 	}
 	var err error
 	if cmd.Flags().Changed("interface") {

@@ -81,7 +81,7 @@ func (v *namedValue) Type() string {
 func (v *namedValue) Set(s string) error {
 	unset := (s == "" || s == "UNSET" || s == "UNDEF") && (v.split || !v.hasKeys())
 	if v.isList() && v.flag != "" && (unset && len(v.words) > 0 || !unset && len(v.words) == 0 && v.hasKeys()) {
-		v.warnf("it is given with and without a value; only the last one counts")
+		return errors.New("the flag is given with and without a value; keep one of them")
 	}
 	if !v.isList() || unset {
 		v.words = nil
@@ -113,7 +113,7 @@ func (v *namedValue) warnf(format string, args ...any) {
 	v.warnings = append(v.warnings, "--"+v.name+": "+fmt.Sprintf(format, args...))
 }
 
-// checkWord validates the next word, and warns if it replaces the value of a key.
+// checkWord validates the next word, which must not replace the value of a key.
 func (v *namedValue) checkWord(w string) error {
 	if v.Kind == fleet.KindList {
 		return checkItem(w)
@@ -124,7 +124,7 @@ func (v *namedValue) checkWord(w string) error {
 	case !found || key == "" || value == "":
 		return fmt.Errorf("%q: want KEY=VALUE", w)
 	case slices.ContainsFunc(v.words, func(old string) bool { return old != w && strings.HasPrefix(old, key+"=") }):
-		v.warnf("%s has several values; only the last one counts", key)
+		return fmt.Errorf("%s has several values; keep one of them", key)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func TestListsAreSplit(t *testing.T) {
 		{"tagadd", "a=1,2,b=3", []string{"a=1,2", "b=3"}, 1},
 		{"tagadd", "slurm=CPUs=4,Weight=2", []string{"slurm=CPUs=4", "Weight=2"}, 1},
 		{"tagadd", "opts=rw,vers=4", []string{"opts=rw", "vers=4"}, 0},
-		{"tagadd", "a=1\na=2", []string{"a=1", "a=2"}, 1},
+		{"tagadd", "a=1\na=2", nil, 0},
 		{"filesystem-options", "-O a,b", []string{"-O", "a", "b"}, 1},
 		{"filesystem-options", "-Estride=16,discard", []string{"-Estride=16", "discard"}, 1},
 		{"filesystem-options", "-m,0,-F,--label,x", []string{"-m", "0", "-F", "--label", "x"}, 0},
@@ -61,7 +61,7 @@ func TestListsAreSplit(t *testing.T) {
 		flags.add(new(app), cmd, fleet.ObjectNode)
 		err := cmd.Flags().Set(c.flag, c.given)
 		v := cmd.Flag(c.flag).Value.(*namedValue)
-		if !slices.Equal(v.words, c.want) || (err != nil) != (c.want == nil) || len(v.warnings) != c.warnings {
+		if err == nil && !slices.Equal(v.words, c.want) || (err != nil) != (c.want == nil) || len(v.warnings) != c.warnings {
 			t.Errorf("--%s %q: got %q, %q, %v; want %q and %d warnings",
 				c.flag, c.given, v.words, v.warnings, err, c.want, c.warnings)
 		}
