@@ -100,7 +100,8 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 				return err
 			}
 			names := namesOfNodes(nodes)
-			results, err := c.Power(ctx, api.PowerRequest{Nodes: names, Action: action, Force: force}, bar.update)
+			request := api.PowerRequest{Nodes: names, Action: action, Force: force, Boots: checked.Boots}
+			results, err := c.Power(ctx, request, bar.update)
 			if errors.Is(err, fleet.ErrUncertain) && action != power.Status {
 				return uncertainPowerError(err, names)
 			} else if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/monitor"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 // A PowerRequest asks for an action on the machines of nodes.
@@ -22,9 +23,17 @@ type PowerRequest struct {
 	Action power.Action `json:"action"` // also PowerReboot
 
 	Force bool `json:"force,omitempty"` // also switch machines whose firmware is being updated
+
+	// Boots are those of the action's plan. A node whose boot has ended since then is left alone, so the request may be
+	// sent again. Only a reboot, a cycle and a reset take them.
+	Boots string `json:"boots,omitempty"`
+	ID    string `json:"-"` // that the client has chosen, if any
 }
 
-func (q *PowerRequest) validate(r *Request) error { return r.permitNodes(q.Nodes) }
+func (q *PowerRequest) validate(r *Request) error {
+	q.ID = r.Header.Get(client.RequestIDHeader)
+	return r.permitNodes(q.Nodes)
+}
 
 // PowerReboot asks running nodes to reboot, and the BMCs of the others to switch them off and on.
 const PowerReboot = powerplan.Reboot
@@ -66,7 +75,8 @@ var PlanPower = Endpoint[PowerPlanRequest, powerplan.PowerPlan]{
 
 // A PowerPlanHandler previews power actions. The controller answers the routes that reach BMCs.
 type PowerPlanHandler struct {
-	View *monitor.View
+	View  *monitor.View
+	Clock func() observe.Stamp // of the journal; if it is nil, plans name no boots
 }
 
 // Routes implements Handler.
@@ -99,6 +109,9 @@ func (h PowerPlanHandler) planPower(ctx context.Context, r *Request, q PowerPlan
 	oversteps := slices.Concat(spared.Warnings, cluster.Oversteps(q.Action, names), cluster.Hazards(q.Action, names))
 	plan := powerplan.New(q.Action, q.Select, nodes, append(losses, oversteps...))
 	plan.Oversteps = oversteps
+	if powerplan.Restarts(q.Action) && h.Clock != nil {
+		plan.Boots = h.Clock().Name()
+	}
 	for _, node := range slices.SortedFunc(maps.Keys(spared.LeftOut), hostlist.Compare) {
 		plan.LeftOut = append(plan.LeftOut, power.Result{Node: node, Warning: spared.LeftOut[node]})
 	}

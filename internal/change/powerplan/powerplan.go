@@ -23,6 +23,9 @@ const Reboot power.Action = "reboot"
 // StateRebooting is the state of a node that has said that it reboots.
 const StateRebooting power.State = "rebooting"
 
+// StateRestarted is the state of a node that was left alone, because the boot that a request names had already ended.
+const StateRestarted power.State = "restarted"
+
 // Unconfirmed decides about a node that cannot be asked to reboot, or has not confirmed the request. Either its BMC
 // cycles its power, or it has the result. spared means that its confirmation may only have been missed.
 func Unconfirmed(state fleet.State, node string, spared bool) (_ power.Result, cycles bool) {
@@ -53,6 +56,9 @@ type PowerPlan struct {
 	LeftOut []power.Result `json:"left_out,omitempty"`
 
 	Oversteps []string `json:"oversteps,omitempty"` // the warnings about limits, firmware, maintenance and operations
+
+	// Boots names the present boots of the nodes, for the request of a reboot, a cycle or a reset.
+	Boots string `json:"boots,omitempty"`
 }
 
 // A PowerTarget is a node of a PowerPlan.
@@ -83,6 +89,9 @@ func SwitchesOff(action power.Action) bool { return action == power.Off || actio
 func Interrupts(action power.Action) bool {
 	return slices.Contains([]power.Action{power.Soft, power.Off, power.Cycle, power.Reset, Reboot}, action)
 }
+
+// Restarts reports whether an action ends a boot and starts another, and so must not be carried out twice.
+func Restarts(action power.Action) bool { return Interrupts(action) && Boots(action) }
 
 // Boots reports whether an action starts a boot.
 func Boots(action power.Action) bool {

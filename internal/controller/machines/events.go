@@ -49,6 +49,8 @@ func (r *recorder) power(do answering[api.PowerRequest, []power.Result]) answeri
 		e.Code = string(q.Action)
 		if q.Action == power.Off || q.Action == power.Soft {
 			e.Data = events.Observed
+		} else if q.ID != "" && q.Boots != "" {
+			e.Data = q.ID + " " + q.Boots // for Power.restartOnce
 		}
 		return r.switching(ctx, e, q.Nodes, act)
 	}

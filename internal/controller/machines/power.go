@@ -93,6 +93,12 @@ func (m *Power) since(t time.Time) time.Duration { return m.env.Now().Sub(t) }
 
 // Do performs an action on the machines of nodes, and records it.
 func (m *Power) Do(ctx context.Context, r api.PowerRequest, progress func(api.Progress)) ([]power.Result, error) {
+	switch {
+	case powerplan.Restarts(r.Action):
+		return m.restartOnce(ctx, r, progress)
+	case r.Boots != "":
+		return nil, fmt.Errorf("%w boots: only reboot, cycle and reset take them; leave them out", fleet.ErrInvalid)
+	}
 	return m.record.power(m.power)(ctx, r, progress)
 }
 
@@ -179,17 +185,17 @@ func (m *Power) announce(ctx context.Context, r api.PowerRequest) map[string]str
 // perform performs an action on the machines of nodes.
 func (m *Power) perform(ctx context.Context, r api.PowerRequest, progress func(api.Progress)) ([]power.Result, error) {
 	state := m.state()
+	once := guards{veto: m.vetoOf(r), spare: func(string) bool { return false }}
 	if r.Action == api.PowerReboot {
 		if err := m.waitForReports(ctx, r.Nodes, progress); err != nil {
 			return nil, err
 		}
-		none := guards{veto: func(string) error { return nil }, spare: func(string) bool { return false }}
-		return m.reboot(ctx, state, r.Nodes, m.journal.Latest(), none, progress)
+		return m.reboot(ctx, state, r.Nodes, m.journal.Latest(), once, progress)
 	}
 	if !slices.Contains(power.Actions(), r.Action) {
 		return nil, fmt.Errorf("%w action %.20q", fleet.ErrInvalid, r.Action)
 	}
-	return m.act(ctx, m.machinesOf(state, r.Nodes), r.Action, progress), ctx.Err()
+	return m.act(ctx, once.apply(m.machinesOf(state, r.Nodes)), r.Action, progress), ctx.Err()
 }
 
 func (m *Power) act(

@@ -36,6 +36,18 @@ func (j *Journal) RecordPower(mac fleet.MAC, at time.Time, progress string) (wai
 	return !b.Reached(fleet.PhaseDHCP) && b.PoweredOff.IsZero()
 }
 
+// Name returns s as text, for requests of users.
+func (s Stamp) Name() string { return strconv.FormatInt(int64(s), 10) }
+
+// RestartedSince reports whether, after a reading of the clock, a BMC has started the machine of a node or its agent
+// has begun a boot, and whether the node has confirmed an order to reboot.
+func (j *Journal) RestartedSince(node string, s Stamp) (restarted, rebooting bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	r := j.recordOf(node)
+	return max(r.newest(kindPower).Stamp, r.newest(kindStarted).Stamp) > s, r.newest(kindReboot).Stamp > s
+}
+
 // beforePowerOn returns the facts from before the last boot if that has only been switched on, and else nil.
 func (f *facts) beforePowerOn(last *boot) *record {
 	end := slices.IndexFunc(f.sightings, func(s heldSighting) bool { return s.Stamp >= last.first })

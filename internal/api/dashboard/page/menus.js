@@ -93,7 +93,9 @@ export async function planPower(verb, select, action) {
     command: plan.command,
     dangerous: action !== "on",
     // The nodes of the preview, although the selection may stand for others by now.
-    act: async () => powerResults(await perform("/v1/power", { action, nodes: nodes.map((n) => n.node) })),
+    // With their boots, a request that is sent again restarts none of them twice.
+    act: async () =>
+      powerResults(await perform("/v1/power", { action, nodes: nodes.map((n) => n.node), boots: plan.boots })),
   };
 }
 
