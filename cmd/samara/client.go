@@ -241,7 +241,7 @@ func (a *app) readViews(
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		limited, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		query := api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil && !a.failEmpty}
+		query := api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil && !a.failEmpty, ForChange: none == nil}
 		nodes, err := nodesToActOn(limited, cmd, c, query)
 		if err != nil {
 			return err

@@ -168,13 +168,14 @@ that allow only FIPS-approved hashes. It applies from the next download on.
 	f := cmd.Flags()
 	f.StringArrayVar(&keyFiles, "ssh-key", nil, "`file` with public keys to add, one per line (repeatable)")
 	f.StringArrayVar(&removedKeys, "remove-ssh-key", nil, "`key` to remove: its line, or its comment (repeatable)")
-	refuseEmpty(cmd, "remove-ssh-key")
 	f.String("node-upload", "", "maximum upload `rate` of each booted node, such as 500MB or 4Gbit")
 	f.String("origin-upload", "", "maximum upload `rate` of each controller to the swarm")
 	f.String("pause-file", "", "pause seeding on a node while this absolute `path` exists there")
 	f.String("pause-command", "", "pause seeding on a node while this shell `command` succeeds there")
 	f.String("image-hash", "", "`hash` that verifies the pieces of images: sha256, or auto for each node's fastest")
 	services.add(cmd)
+	clearByEmpty(cmd, "node-upload", "origin-upload", "pause-file", "pause-command", "image-hash", "dns-forward",
+		"max-starting", "repair-at-once", "repair-per-day", "repair-after", "outdated-after")
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd

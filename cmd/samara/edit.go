@@ -134,7 +134,7 @@ func (e *editSession) load(args []string) error {
 			e.unchanged = append(e.unchanged, fleet.Condition{Kind: e.kind, Name: name, Revision: rev})
 		}
 		if e.kind == fleet.ObjectNode {
-			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), Unresolved: true})
+			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), Unresolved: true, ForChange: true})
 			if err != nil {
 				return err
 			}

@@ -70,7 +70,6 @@ use the profile "default", if it exists.`,
 	}
 	i.flags(cmd)
 	cmd.Flags().StringVar(&only, "only", "", "import only these `nodes`, such as n[001-100]")
-	warnOfEmpty(cmd, "only")
 	cmd.Flags().BoolVar(&o.Aliases, "aliases", false, "import the further names of each line as aliases of the interface")
 	return cmd
 }

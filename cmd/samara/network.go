@@ -95,6 +95,7 @@ func networkFlags(cmd *cobra.Command) {
 	f.String("migrate-from", "", "`address` of another boot server, which keeps booting all nodes but those with --netboot; \"\" for none")
 	f.String("dhcp", string(fleet.DHCPFull), "DHCP `mode`: full, proxy (next to another DHCP server) or off")
 	f.Bool("no-router", false, "the IPv6 network has no router, so controllers advertise its subnet")
+	clearByEmpty(cmd, "gateway", "dns", "domain", "discovery", "bmc-pool", "migrate-from")
 	completeFlag(cmd, "dhcp", fixedWords(fleet.DHCPFull, fleet.DHCPProxy, fleet.DHCPOff))
 }
 

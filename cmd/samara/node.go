@@ -219,7 +219,7 @@ machine at that port, whenever it boots.`,
 				until = time.Now().Add(duration).UTC().Truncate(time.Second)
 			}
 			if err := a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), Unresolved: true})
+				nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), Unresolved: true, ForChange: true})
 				if err != nil {
 					return result{}, err
 				}

@@ -164,6 +164,7 @@ func (a *app) overlaySettings(cmd *cobra.Command, existing bool) *cobra.Command 
 	cmd.Flags().StringVar(&onChange, "on-change", "", "`command` that a running node runs after files of the overlay have changed")
 	cmd.Flags().StringVar(&release, "warewulf", "",
 		"`release` of Warewulf that the templates are written for, 4.3 to 4.7; '' for Samara")
+	clearByEmpty(cmd, "comment", "on-change", "warewulf")
 	changeFlags(cmd, &o)
 	return cmd
 }

@@ -132,7 +132,6 @@ model, read the result back, and by default pause at the first failure.`,
 		"`number` or percentage of nodes that may fail, in all waves together, before the rollout is paused")
 	f.DurationVar(&q.Timeout, "timeout", rollout.DefaultTimeout, "`duration` in which the nodes of a wave must be ready")
 	f.DurationVar(&a.timeout, "request-timeout", defaultTimeout, "`duration` to wait for the controller to answer")
-	warnOfEmpty(cmd, "canaries", "revision", "method", "group-by")
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
 	return cmd

@@ -59,9 +59,9 @@ func (h ConfigHandler) Routes() []Route {
 var (
 	dryRunParam = flagParameter("dry_run", "return what would change, and change nothing; viewers may do this as well")
 	whyParam    = textParameter("why", "a message for the audit record")
-	ifParam     = textParameter("if",
+	ifParam     = listParameter("if",
 		"the change is made only if nobody has changed the configuration since this REVISION, or one object: "+
-			"KIND/NAME@REVISION; may be repeated")
+			"KIND/NAME@REVISION")
 )
 
 // A Configuration is everything that people configure, at one revision, without secrets.
@@ -160,10 +160,12 @@ func (h ConfigHandler) patchConfig(ctx context.Context, r *Request, p Patch) (Ch
 		return Change{}, err
 	}
 	o := EditOptions{Options: precheck.Options{ChoosesPrimary: p.Touches("primary_network")}, Manager: manager}
-	r.checkSelection(p.Select)
 	var result patch.Result
 	done, err := h.Changer.ChangeConfig(ctx, r, o, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
 		result, err = p.Apply(ctx, state, r.observer(state))
+		if err == nil {
+			err = r.checkSelection(p.Select)
+		}
 		return r.maskPasswords(result.Edit), state.Unchanged(result.Edit, fleet.MaxConditions/2), err
 	})
 	done.Series, done.Warnings = result.Series, append(done.Warnings, result.Warnings...)

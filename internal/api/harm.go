@@ -10,8 +10,8 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/harm"
 )
 
-var acceptParam = textParameter("accept",
-	"a harm that the request may cause: its id, or its kind for all objects of the request; may be repeated")
+var acceptParam = listParameter("accept",
+	"a harm that the request may cause: its id, or its kind for all objects of the request")
 
 // refuseHarms returns an error that wraps fleet.ErrHarm, unless r accepts all of the harms. A dry run is never refused
 // for a harm: its answer lists them.

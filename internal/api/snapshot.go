@@ -212,11 +212,12 @@ func (s snapshot) match(text string) (names, warnings []string, err error) {
 	}
 	listed, _, _ := chosen.Names()
 	if len(listed) == 0 && s.limited {
-		return chosen.Among(s.cluster)
+		names, err = chosen.Among(s.cluster)
+		return names, chosen.Warnings(s.cluster), err
 	}
 	if len(listed) == 0 {
 		names, err = chosen.Matches(s.cluster)
-		return names, chosen.Warnings(slices.Values(s.cluster.Nodes)), err
+		return names, chosen.Warnings(s.cluster), err
 	}
 	var gone []string
 	for _, name := range listed {

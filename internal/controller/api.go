@@ -81,7 +81,7 @@ func (s *services) openHandlers() []api.Handler {
 		api.OverlayVersionHandler{Changer: changer, Files: s.overlays.Checker()},
 		&api.OverviewHandler{Store: store, View: view, Inventory: s.inventory, Swarms: s.swarms, Controllers: list},
 		&api.PackageHandler{View: view, OpenRoot: s.blobs.OpenRoot},
-		api.PowerPlanHandler{View: view},
+		api.PowerPlanHandler{View: view, Clock: s.journal.Clock},
 		api.ProblemHandler{Changer: changer, View: view},
 		api.ProfileHandler{Inventory: s.inventory},
 		api.PruneHandler{Changer: changer, View: view, Started: s.health.started, SharedBytes: s.blobStore.SharedBytes},

@@ -71,7 +71,7 @@ export function explain(error) {
  */
 export function withQuery(path, query) {
   const given = Object.entries(query).flatMap(([name, values]) => [values ?? []].flat().map((one) => [name, `${one}`]))
-    .filter(([, value]) => value !== "");
+    .filter(([, value]) => value.trim() !== "");
   return given.length === 0 ? path : `${path}?${new URLSearchParams(given)}`;
 }
 
