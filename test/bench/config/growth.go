@@ -50,7 +50,7 @@ func (b bench) steps(nodes int, empty fleet.Revision) []step {
 		{"rollback", "set node n", []string{"rollback", fmt.Sprint(empty + 1), "--yes"}},
 		{"node set @all", "set node n", []string{"node", "set", "@all", "--tagadd", "owner=physics", "--yes"}},
 		{"overlay check", "", []string{"overlay", "check"}},
-		{"backup", "", []string{"backup", b.path("backup.tar")}},
+		{"backup", "", []string{"backup", b.path("backup.tar"), "--blobs=false"}},
 		{"node delete @all", "deleted node n", []string{"node", "delete", "@all", "--yes"}},
 	}
 }

@@ -205,7 +205,7 @@ func ask(ctx context.Context, agents []*client.Client) ([]time.Duration, [][]byt
 // agents returns clients with certificates of nodes, which the cluster's CA in a backup signs.
 func (b *bench) agents(ctx context.Context) ([]*client.Client, error) {
 	file := filepath.Join(b.dir, "backup.tar")
-	if _, err := b.Run(ctx, "backup", file); err != nil {
+	if _, err := b.Run(ctx, "backup", file, "--blobs=false"); err != nil {
 		return nil, err
 	}
 	f, err := os.Open(file)

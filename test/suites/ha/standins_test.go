@@ -234,7 +234,7 @@ func (h *head) backdateKeys(t *testing.T, made time.Time) {
 	t.Helper()
 	backup, dir := filepath.Join(h.site.dir, "backup"), t.TempDir()
 	h.samara(t, "user", "add", "mia", "--dir", filepath.Join(h.site.dir, "mia"))
-	h.samara(t, "backup", backup)
+	h.samara(t, "backup", backup, "--blobs=false")
 	h.Kill()
 	h.execute(t, "tar", "-xf", backup, "-C", dir)
 	read := func(name string) []byte {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 )
 
 // A replica is all that one controller holds at one revision.
@@ -26,7 +27,7 @@ func readReplica(ctx context.Context, h *head) (r replica, err error) {
 	client := h.Client()
 	defer client.Close()
 	var backup bytes.Buffer
-	if err := client.Backup(ctx, &backup, false); err != nil {
+	if err := client.Backup(ctx, &backup, api.BackupOptions{Images: api.NoImages, Incomplete: true}); err != nil {
 		return r, err
 	}
 	files := tar.NewReader(&backup)
