@@ -177,7 +177,11 @@ func (d *disks) partition(ctx context.Context, loadDrivers func()) error {
 	if err != nil {
 		return err
 	}
-	plan, err := diskplan.New(d.manifest.Disks, found, diskplan.Options{ImageSize: d.manifest.Root.Size})
+	plan, err := diskplan.New(d.manifest.Disks, found, diskplan.Options{
+		ImageSize:   d.manifest.Root.Size,
+		Released:    d.manifest.Released,
+		OwnReleased: d.manifest.Released == nil, // no controller could say which of them the last boot has formatted
+	})
 	if err != nil {
 		return errors.New("the layout is refused: " + diskplan.NameNode(err.Error(), d.manifest.Node))
 	}

@@ -14,10 +14,12 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/swarm/download"
@@ -51,6 +53,7 @@ func (a *agent) enroll(ctx context.Context) (string, error) {
 		if e.Response, err = a.requestEnrollment(ctx, e.BootID, key); err != nil {
 			return "", a.countRejection(err)
 		}
+		e.Response = a.askForReleases(ctx, e, key)
 		if now := e.Response.Manifest.Time; !now.IsZero() {
 			a.session.clock.setTime(now) // not for a saved answer, whose time has passed
 		}
@@ -66,6 +69,29 @@ func (a *agent) enroll(ctx context.Context) (string, error) {
 	return fmt.Sprintf("node %s boots %s version %d (boot %s)", m.Node, m.Image, m.Version, m.BootID), nil
 }
 
+// askForReleases returns the response of e, or that of another controller if it comes from one of 0.4.0. Such a
+// controller cannot say which data the wipe settings may erase, and the agent is as new as at least one of the others.
+func (a *agent) askForReleases(ctx context.Context, e enrollment, key crypto.Signer) fleet.EnrollResponse {
+	if m := e.Response.Manifest; m.Released != nil || !diskplan.Erases(m.Disks) || a.newRoot == host.NextRoot {
+		return e.Response
+	}
+	all := a.session.client.Addresses()
+	defer a.session.client.SetAddresses(all)
+	for _, address := range all {
+		a.session.client.SetAddresses([]string{address})
+		limited, cancel := context.WithTimeout(ctx, otherEnrollTimeout)
+		r, err := a.requestEnrollment(limited, e.BootID, key)
+		cancel()
+		if err == nil && r.Manifest.Released != nil {
+			return r
+		}
+	}
+	return e.Response
+}
+
+// otherEnrollTimeout is how long askForReleases waits for each controller.
+const otherEnrollTimeout = 10 * time.Second
+
 // requestEnrollment asks the controllers for a certificate and a manifest, from a port and an address that prove that root of this
 // machine asks. They want to have seen the DHCP request that gave it the address: if none has, it is repeated.
 func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto.Signer) (response fleet.EnrollResponse, err error) {
@@ -74,7 +100,7 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 		return response, err
 	}
 	request := fleet.EnrollRequest{MAC: a.iface.MAC, BootID: bootID, Image: a.cmdline.Image, Asset: chassisAsset(), CSR: csr}
-	request.Attests, request.Encrypts = true, true
+	request.Attests, request.Encrypts, request.Releases = true, true, true
 	if a.machine.owned {
 		release, line := sysfs.Text("/proc/sys/kernel/osrelease"), sysfs.Text("/proc/cmdline")
 		request.Kernel = &fleet.RunningKernel{Release: release, Args: nodeArgs(line)}

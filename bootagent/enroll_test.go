@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/seeder"
+	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
 // manifestFor returns a manifest whose image holds content.
@@ -122,5 +123,32 @@ func TestEnrollmentIsSavedForTheNextAgent(t *testing.T) {
 	}
 	if info, err := os.Stat(a.enrollmentFile()); err != nil || info.Mode() != 0o600 {
 		t.Errorf("%v, %v: want mode 0600", info.Mode(), err)
+	}
+}
+
+func TestAgentWithAWipeSettingPrefersAControllerThatKnowsReleases(t *testing.T) {
+	l := newLab(t)
+	key, _, err := identity.NewKey()
+	noError(t, err)
+	wipes := fleet.Settings{Scratch: "nvme", ScratchWipe: new(true)}.DiskLayout()
+	old := fleet.EnrollResponse{Manifest: fleet.Manifest{Disks: wipes}}
+	present := fleet.EnrollResponse{Manifest: fleet.Manifest{Disks: wipes, Released: []string{}}}
+	answering := func(r fleet.EnrollResponse) netip.AddrPort {
+		return l.Controller(l.Issue(identity.RoleController, time.Now()), clustertest.Answer(r))
+	}
+	for name, c := range map[string]struct {
+		first fleet.EnrollResponse
+		other netip.AddrPort
+		want  bool
+	}{
+		"another one knows them": {old, answering(present), true},
+		"that one is down":       {old, clustertest.ClosedPort(t), false},
+		"no wipe setting":        {fleet.EnrollResponse{}, answering(present), false},
+	} {
+		a := l.agent(answering(c.first), c.other)
+		got := a.askForReleases(t.Context(), enrollment{Response: c.first}, key)
+		if (got.Manifest.Released != nil) != c.want || len(a.session.client.Addresses()) != 2 {
+			t.Errorf("%s: got %+v, and the controllers %v", name, got.Manifest, a.session.client.Addresses())
+		}
 	}
 }

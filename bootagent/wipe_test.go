@@ -46,7 +46,7 @@ func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {
 func TestNodeDoesNotUseItsDisksUnlessItsWipeSucceeds(t *testing.T) {
 	for want, order := range map[string]fleet.WipeOrder{
 		"wipe failed: earlier":       {ID: "w1", Failure: "earlier"},
-		"wipe postponed: disk A has": {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "A", Fingerprint: "other"}}},
+		"wipe postponed: the contro": {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "A"}}},
 		"wipe failed: disk B: the":   {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "B"}}, Current: true},
 	} {
 		a := testAgent(slog.New(slog.DiscardHandler), t.TempDir())

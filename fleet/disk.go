@@ -145,7 +145,8 @@ func (s State) DiskLayoutOf(n Node) DiskLayout {
 
 // EnableDisks switches the disk settings and root modes of all nodes on or off.
 type EnableDisks struct {
-	Enabled bool `json:"enabled"`
+	Enabled  bool          `json:"enabled"`
+	Releases []DiskRelease `json:"releases,omitempty" since:"19"` // as in Edit
 }
 
 // Kind implements Command.
@@ -164,7 +165,7 @@ func (c EnableDisks) apply(s State, _ entryContext) (State, error) {
 	if c.Enabled {
 		s.operation.Action = "enable"
 	}
-	return s, nil
+	return s.withReleases(c.Releases)
 }
 
 // takeDisks gives s the settings of other that make up a DiskLayout, or depend on it.

@@ -27,13 +27,6 @@ type FoundDisk struct {
 	Removable bool   `json:"removable,omitempty"` // such as a USB stick, or the virtual media of a BMC
 	Failure   string `json:"failure,omitempty"`   // why it cannot be read or written; "" if it can
 
-	// Spared is set for a disk that no selector matched up to the release of format 9, which took it for removable or
-	// booted without its driver. Selectors do not cost such a disk its data.
-	Spared bool `json:"spared,omitempty"`
-
-	// InBay is set for a spared disk that only Linux before 6.10 tells from others: a SATA disk in a hot-swap bay.
-	InBay bool `json:"in_bay,omitempty"`
-
 	// Fingerprint is a hash of its first 8 KiB, which hold the header of its partition table.
 	Fingerprint string `json:"fingerprint,omitempty"`
 
@@ -108,7 +101,8 @@ const (
 	ContentEncrypted = "encrypted"
 )
 
-// OwnGUIDPrefix begins the GUID of each partition table that Samara writes.
+// OwnGUIDPrefix begins the GUID of each partition table and partition that Samara writes. It also begins the UUID of
+// the filesystems and arrays that Samara makes to be emptied at each boot.
 const OwnGUIDPrefix = "5a3a7a00-d15c-"
 
 // IsOurs reports whether Samara wrote the partition table of d.

@@ -33,6 +33,9 @@ type Edit struct {
 	// NodeSecrets sets secrets of nodes, which the edit may add. Only a controller can seal them.
 	NodeSecrets *SetNodeSecrets `json:"node_secrets,omitempty" since:"18"`
 
+	// Releases replace those of some nodes. The controller sets them, for the data whose loss the author has accepted.
+	Releases []DiskRelease `json:"releases,omitempty" since:"19"`
+
 	oldFormat int // that of the entry that it was decoded from, if that is older than Format; otherwise 0
 }
 
@@ -116,6 +119,10 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 		return s, err
 	}
 	e.moveNodeSecrets(c)
+	var err error
+	if e.State, err = e.withReleases(c.Releases); err != nil {
+		return s, err
+	}
 	switch {
 	case len(c.Secrets) > 0:
 		return e.restoreSecrets(c.Secrets, a.rev)
@@ -425,5 +432,6 @@ func (s State) storeNode(n *Node, rev Revision) State {
 func (s State) deleteNode(n Node) State {
 	s = s.recordBefore(Ref{ObjectNode, n.Name}).unindexDiscoverable(n).unindexAddresses(n).unindexProfiles(n)
 	s.wipes, s.prefetches = s.wipes.drop([]byte(n.Name)), s.prefetches.drop([]byte(n.Name))
+	s.releases = s.releases.drop([]byte(n.Name))
 	return s.unindexPassword(n).dropTPM(n.Name).dropMaintenance(n.Name).withNode(n.Name, nil)
 }

@@ -116,6 +116,7 @@ var kinds = map[string]commandKind{
 	"node.secret.change": {18, ChangeNodeSecret{}},
 	"sso.revoke-person":  {18, RevokeSSOPerson{}},
 	"keys.host":          {18, RotateHostKeys{}},
+	"disks.release":      {19, ReleaseDisks{}},
 }
 
 // Limits on an entry.

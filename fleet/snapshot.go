@@ -62,6 +62,7 @@ type snapshotRecord struct {
 	Faults         *FaultRecord    `json:"faults,omitempty" since:"18"`
 	NodeSecrets    *NodeSecrets    `json:"node_secrets,omitempty" since:"18"`
 	Staged         *stagedPiece    `json:"staged,omitempty" since:"18"`
+	Release        *DiskRelease    `json:"release,omitempty" since:"19"`
 }
 
 type historyHead struct {
@@ -218,6 +219,7 @@ func (s *State) collections(r *snapshotRecord) []collection {
 		collect(&r.Prefetch, pointers(s.prefetches.all()), func(p *Prefetch) { store(&s.prefetches, p.Node, *p) }),
 		collect(&r.Silence, pointers(slices.Values(s.silences)), func(v *Silence) { s.silences = append(s.silences, *v) }),
 		collect(&r.Wipe, s.wipes.all(), func(w *Wipe) { *s = s.putWipe(*w) }),
+		collect(&r.Release, s.releases.all(), func(d *DiskRelease) { store(&s.releases, d.Node, d) }),
 		collect(&r.Webhook, s.webhooks.all(), func(w *Webhook) { store(&s.webhooks, w.Name, w) }),
 		collect(&r.BMCLease, pointers(s.bmcLeases.all()), func(l *BMCLease) { *s = s.putLease(*l) }),
 		collect(&r.TPM, s.tpms.all(), func(t *EnrolledTPM) { *s = s.putTPM(*t) }),

@@ -46,6 +46,7 @@ type State struct {
 	oldSecrets tree[PreviousSecret] // by path
 	silences   []Silence            // the oldest first; never modified
 	wipes      tree[*Wipe]          // by node
+	releases   tree[*DiskRelease]   // by node
 	webhooks   tree[*Webhook]       // by name
 
 	ports          tree[string]   // portPrefix and node name to node name
@@ -221,11 +222,12 @@ func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
 // silences, wipes, prefetches, webhooks, leases of BMCs, TPMs, maintenances, burn-ins, single sign-on, the API
-// server of Kubernetes, outages, results, faults, the secrets of nodes and the previous contents of secret files.
+// server of Kubernetes, outages, results, faults, releases of disks, the secrets of nodes and the previous contents of
+// secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
-	s.prefetches, s.prefetching = tree[Prefetch]{}, nil
+	s.prefetches, s.prefetching, s.releases = tree[Prefetch]{}, nil, tree[*DiskRelease]{}
 	s.oldSecrets, s.silences, s.wipes, s.webhooks = tree[PreviousSecret]{}, nil, tree[*Wipe]{}, tree[*Webhook]{}
 	s.bmcLeases, s.bmcLeasesByMAC = tree[BMCLease]{}, tree[BMCLease]{}
 	s.tpms, s.tpmNodes = tree[*EnrolledTPM]{}, tree[string]{}

@@ -23,7 +23,8 @@ type WipeOrder struct {
 	ID    string     `json:"id"`
 	Disks []WipeDisk `json:"disks,omitempty"`
 
-	// Current means that the controller is sure that the order was neither carried out nor canceled.
+	// Current means that the controller is sure that the order was neither carried out nor canceled. Without it, the
+	// node erases nothing.
 	Current bool `json:"current,omitempty"`
 
 	// Failure is why an earlier boot could not carry it out. The node erases nothing then, and does not use its disks.
@@ -144,8 +145,10 @@ func (s State) putWipe(w Wipe) State {
 	return s
 }
 
-// markWipesRestored sets Wipe.Restored of the wipes that have no result.
+// markWipesRestored sets Wipe.Restored of the wipes that have no result. It ends the releases of disks, which may
+// have been canceled since.
 func (s State) markWipesRestored() State {
+	s.releases = tree[*DiskRelease]{}
 	for w := range s.Wipes() {
 		if w.Result == nil {
 			w.Restored = true

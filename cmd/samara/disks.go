@@ -23,7 +23,7 @@ func newNodeDisks(a *app) *cobra.Command {
 		Use:   "disks NODES",
 		Short: "Show the disks of nodes, and what the next boot does with them",
 		Long: `Show the disks that nodes last reported, also of nodes that are off, and what the
-next boot does with them. DESTROYS marks a step that loses data. A node whose
+next boot does with them. "erases" marks a step that loses data. A node whose
 layout is refused changes no disk, and does not get ready. Nothing is changed.
 
 Nodes that differ only in the names and serial numbers of their disks are shown
@@ -136,7 +136,7 @@ func nextBoot(f diskcheck.Forecast, enabled bool) (t table) {
 	add("  in RAM", f.Running.Fallback)
 	add("  failed", f.Running.Failure)
 	if len(f.Wiped) > 0 {
-		add("DESTROYS", "the next boot wipes the disks "+strings.Join(f.Wiped, ", "))
+		add("erases", "the next boot wipes the disks "+strings.Join(f.Wiped, ", "))
 	}
 	label, text := "next boot", "root mode "+string(f.Root)
 	if !f.UsesDisks {
@@ -147,16 +147,15 @@ func nextBoot(f diskcheck.Forecast, enabled bool) (t table) {
 	}
 	add(label, text)
 	if f.UsesDisks && f.Found == nil && f.Refusal == "" {
-		add("  unknown", "the layout is checked at boot, which erases what a wipe setting covers")
+		add("  unknown", "the layout is checked at boot")
 	}
 	for _, step := range f.Steps {
 		if step.Destroys {
-			add("  DESTROYS", diskcheck.DescribeStep(step))
+			add("  erases", diskcheck.DescribeStep(step))
 		} else {
 			add("", diskcheck.DescribeStep(step))
 		}
 	}
-	add("  UNSTABLE", f.Unstable)
 	if f.Refusal != "" {
 		add("  REFUSED", f.Refusal)
 		add("", "no disk is changed, and the node does not get ready")
@@ -216,6 +215,9 @@ func (a *app) disksSwitch(enable bool, cmd *cobra.Command) *cobra.Command {
 			return result{data: done, text: text}, err
 		})
 	}
+	if enable {
+		harmFlags(cmd, fleet.HarmEraseData)
+	}
 	changeFlags(cmd, &o)
 	yesFlag(cmd, &yes)
 	return cmd
@@ -247,7 +249,7 @@ func formatDiskNotes(d api.DiskSwitch) string {
 	for _, note := range diskcheck.Shorten(d.Notes, maxDiskNotes) {
 		b.WriteString(printable(note.String()) + "\n")
 	}
-	return b.String() + warningLines(mapSlice(d.Warnings, printable))
+	return b.String() + warningLines(mapSlice(d.Warnings, printable)) + harmLines(d.Harms)
 }
 
 func formatDiskSwitch(d api.DiskSwitch) string {

@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -22,7 +23,8 @@ type NodeDisks struct {
 	Enabled bool                 `json:"enabled"` // if not, the forecasts are for the time after disks are switched on
 	Nodes   []diskcheck.Forecast `json:"nodes"`
 
-	// Losses are warnings about the data that the next boots destroy. An answer with them has no Nodes.
+	// Losses are warnings about pending wipes, and about data that waits for a release. An answer with them has
+	// no Nodes.
 	Losses []string `json:"losses,omitempty"`
 }
 
@@ -42,7 +44,23 @@ type DiskSwitch struct {
 	Notes   []diskcheck.Note `json:"notes"` // what changes at the next boot of nodes, the gravest first
 }
 
+// A DiskReleaseRequest releases the data that the wipe settings of nodes would erase and may not.
+type DiskReleaseRequest struct {
+	Select string `json:"select"`           // nodes, as in package selection
+	Cancel bool   `json:"cancel,omitempty"` // ends their releases instead
+}
+
+// A DiskReleaseResult is the answer to a DiskReleaseRequest. The id of its harm stands for exactly the listed data.
+type DiskReleaseResult struct {
+	Change
+	Nodes []diskcheck.ReleaseNode `json:"nodes"`
+}
+
 var (
+	ReleaseDisks = Endpoint[DiskReleaseRequest, DiskReleaseResult]{
+		route: "POST /v1/disks/release", allow: admins, changes: true, limit: maxNodeList,
+		doc: "Let the wipe settings of nodes erase the data that is on their disks now. A dry run lists that data.",
+	}
 	listDisks = Endpoint[None, NodeDisks]{
 		route: "GET /v1/disks", allow: viewers, scoped: true, reads: consistentRead,
 		query: []Parameter{selectParam, lossesParam},
@@ -62,7 +80,7 @@ type DiskHandler struct {
 
 // Routes implements Handler.
 func (h DiskHandler) Routes() []Route {
-	return []Route{listDisks.Bind(h.listDisks), SwitchDisks.Bind(h.switchDisks)}
+	return []Route{listDisks.Bind(h.listDisks), SwitchDisks.Bind(h.switchDisks), ReleaseDisks.Bind(h.releaseDisks)}
 }
 
 // NodeDisks returns the disks of the selected nodes, and what their next boots do with them.
@@ -116,9 +134,48 @@ func (h DiskHandler) switchDisks(ctx context.Context, r *Request, q DiskSwitchRe
 	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
 	o := EditOptions{Options: precheck.Options{Restores: true}} // nodes have lived with their settings
 	unchanged := fleet.Condition{Revision: r.State.Revision()}
-	done.Change, err = h.Changer.propose(ctx, r, o, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)
+	command := fleet.EnableDisks{Enabled: q.Enabled}
+	change, err := rules.NewChange(r.State, fleet.Entry{Command: command})
+	if err != nil {
+		return done, err
+	}
+	switched := diskcheck.Change{Before: r.State, After: change.After, Nodes: change.Nodes}
+	harms, releases := h.View.Disks().Erasures(switched)
+	if err := r.refuseHarms(harms...); err != nil {
+		return done, err
+	}
+	command.Releases = releases
+	done.Change, err = h.Changer.propose(ctx, r, o, command, unchanged)
+	done.Harms = append(done.Harms, harms...)
 	field := Field{Name: "disks_enabled", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(q.Enabled)}
 	done.Changed = []Difference{{Kind: fleet.ObjectCluster, Action: "set", Fields: []Field{field}}}
+	return done, err
+}
+
+func (h DiskHandler) releaseDisks(ctx context.Context, r *Request, q DiskReleaseRequest) (DiskReleaseResult, error) {
+	r.readNewest(ctx)
+	done := DiskReleaseResult{Change: r.unchanged(), Nodes: []diskcheck.ReleaseNode{}}
+	names, err := r.selectNodes(q.Select)
+	if err != nil {
+		return done, err
+	}
+	var command fleet.ReleaseDisks
+	var harms []fleet.Harm
+	if q.Cancel {
+		for _, name := range names {
+			if r.State.ReleasedData(name) != nil {
+				command.Nodes = append(command.Nodes, fleet.DiskRelease{Node: name})
+				done.Nodes = append(done.Nodes, diskcheck.ReleaseNode{Name: name})
+			}
+		}
+	} else if nodes, release, loss := h.View.Disks().PlanRelease(r.State, names); nodes != nil {
+		done.Nodes, command, harms = nodes, release, []fleet.Harm{loss}
+	}
+	if err := r.refuseHarms(harms...); err != nil || len(done.Nodes) == 0 {
+		return done, err
+	}
+	done.Change, err = h.Changer.Change(ctx, r, command)
+	done.Harms = harms
 	return done, err
 }
 
@@ -141,9 +198,9 @@ func rollbackDisksWarning(state fleet.State, rev fleet.Revision) []string {
 	return []string{fmt.Sprintf("disks stay off: at revision %d they were on; samara disks enable", rev)}
 }
 
-var lossesParam = flagParameter("losses", "answer only with the data that the next boots destroy")
+var lossesParam = flagParameter("losses", "answer only with warnings about wipes and about unreleased data")
 
-// BootLosses returns warnings about the data that the next real boots of the selected nodes destroy.
+// BootLosses returns NodeDisks.Losses of the selected nodes.
 func (c *Client) BootLosses(ctx context.Context, selection string) ([]string, error) {
 	d, err := listDisks.Query(ctx, c, url.Values{selectParam.Name: {selection}, lossesParam.Name: {"1"}})
 	return d.Losses, err

@@ -81,3 +81,71 @@ func TestNodesBeyondTheFirstWarningsAreLeftToNodeDisks(t *testing.T) {
 		t.Errorf("got %+v, %v; want the refusals of two nodes", d, err)
 	}
 }
+
+// withKeptData gives n1 a disk with a filesystem, and the settings that mount it.
+func withKeptData(t *testing.T, rig *rig) (wiping fleet.Node) {
+	d := fleet.FoundDisk{Name: "sda", Serial: "A", Size: 1 << 40, SectorSize: 512}
+	d.Content = fleet.DiskContent{Type: "xfs", UUID: "1"}
+	rig.disks = map[string]fleet.DiskInventory{"n1": {Disks: []fleet.FoundDisk{d}}}
+	n, _ := rig.State().Node("n1")
+	n.Filesystems = []fleet.Filesystem{{Device: "/dev/sda", Format: "xfs", Path: "/data"}}
+	propose(t, rig.memory, fleet.EnableDisks{Enabled: true}, putNodes(n))
+	n.Filesystems = []fleet.Filesystem{{Device: "/dev/sda", Format: "xfs", Path: "/data", Wipe: new(true)}}
+	return n
+}
+
+func TestEditThatErasesKeptDataReleasesItOnlyIfThatIsAccepted(t *testing.T) {
+	rig := newRig(t)
+	c, ctx, edit := rig.local(t), t.Context(), putNodes(withKeptData(t, rig))
+	edit.Releases = []fleet.DiskRelease{{Node: "n1", Data: []string{"forged"}}}
+	if _, err := c.Edit(ctx, edit, ChangeOptions{}); !errors.Is(err, fleet.ErrHarm) {
+		t.Fatalf("got %v, want a harm", err)
+	}
+	c.Accepts = []string{string(fleet.HarmEraseData)}
+	if _, err := c.Edit(ctx, edit, ChangeOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	d, err := c.NodeDisks(ctx, "n1")
+	if got := rig.State().ReleasedData("n1"); err != nil || d.Nodes[0].Refusal != "" || len(got) != 1 {
+		t.Errorf("got %+v, %v with the release %q; want that of the filesystem alone", d, err, got)
+	}
+}
+
+func TestSwitchingDisksOnIsAHarmIfItErasesWhatSamaraHasKept(t *testing.T) {
+	rig := newRig(t)
+	c, ctx, n := rig.local(t), t.Context(), withKeptData(t, rig)
+	d := &rig.disks["n1"].Disks[0]
+	d.Partitions = []fleet.FoundPartition{{Number: 1, Size: 1 << 30, GUID: fleet.OwnGUIDPrefix, Content: d.Content}}
+	d.Content, n.Filesystems[0].Device = fleet.DiskContent{Type: fleet.ContentGPT}, "/dev/sda1"
+	propose(t, rig.memory, fleet.EnableDisks{}, putNodes(n))
+	on := DiskSwitchRequest{Enabled: true}
+	if _, err := SwitchDisks.Send(ctx, c, on, ChangeOptions{}); !errors.Is(err, fleet.ErrHarm) {
+		t.Fatalf("got %v, want a harm", err)
+	}
+	c.Accepts = []string{string(fleet.HarmEraseData)}
+	if _, err := SwitchDisks.Send(ctx, c, on, ChangeOptions{}); err != nil || rig.State().ReleasedData("n1") == nil {
+		t.Errorf("got %v, want a release", err)
+	}
+}
+
+func TestReleaseCoversOnlyTheDataThatWasShown(t *testing.T) {
+	rig := newRig(t)
+	c, ctx, q := rig.local(t), t.Context(), DiskReleaseRequest{Select: "n1"}
+	propose(t, rig.memory, putNodes(withKeptData(t, rig)))
+	shown, err := ReleaseDisks.Send(ctx, c, q, ChangeOptions{DryRun: true})
+	if err != nil || len(shown.Harms) != 1 {
+		t.Fatalf("got %+v, %v; want a harm", shown, err)
+	}
+	accepted := []string{shown.Harms[0].ID}
+	for _, step := range []struct {
+		accepts []string
+		uuid    string
+		want    error
+	}{{nil, "1", fleet.ErrHarm}, {accepted, "2", fleet.ErrHarm}, {accepted, "1", nil}} {
+		c.Accepts, rig.disks["n1"].Disks[0].Content.UUID = step.accepts, step.uuid
+		_, err := ReleaseDisks.Send(ctx, c, q, ChangeOptions{})
+		if got := rig.State().ReleasedData("n1"); !errors.Is(err, step.want) || (got != nil) != (err == nil) {
+			t.Errorf("%+v: got %v and the release %q", step, err, got)
+		}
+	}
+}

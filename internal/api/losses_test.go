@@ -9,7 +9,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
+func TestRebootsAndRolloutsWarnOfWipesAndUnreleasedData(t *testing.T) {
 	rig := newRig(t)
 	c, ctx := rig.local(t), t.Context()
 	disk := func(name, serial string) fleet.FoundDisk {
@@ -25,10 +25,11 @@ func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
 	wipe := fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{{Node: "n1", Disks: []fleet.WipeDisk{{Serial: "B"}}}}}
 	propose(t, rig.memory, fleet.EnableDisks{Enabled: true}, wipe)
 	propose(t, rig.memory, fleet.HoldNodes{Names: []string{"n1"}, Hold: true}, putNodes(n))
-	check := func(what string, warnings []string, err error, destroys bool) {
+	check := func(what string, warnings []string, err error, waits bool) {
 		t.Helper()
 		got := fmt.Sprint(warnings, err)
-		if !strings.Contains(got, "n1: the next boot ERASES 1 disk,") || strings.Contains(got, "DESTROYS") != destroys {
+		if !strings.Contains(got, "n1: the next boot ERASES 1 disk,") ||
+			strings.Contains(got, "samara disks release n1") != waits {
 			t.Errorf("%s: got %s", what, got)
 		}
 	}

@@ -254,6 +254,7 @@ func rights(t *testing.T) map[string]right {
 		{route: "DELETE /v1/webhooks/{webhook}", who: "admins", testedApart: true},
 		{route: "POST /v1/webhooks/{webhook}/test", who: "admins", testedApart: true},
 		{route: "GET /v1/why", who: "viewers"},
+		{route: "POST /v1/disks/release", who: "admins", body: `{"select":"n1"}`},
 		{route: "GET /v1/wipes", who: "viewers"},
 		{route: "POST /v1/wipes", who: "admins", testedApart: true},
 		{route: "POST /v1/wipes/cancel", who: "admins", body: `{"select":"n1"}`},

@@ -239,7 +239,7 @@ func (v *View) Maintenances(state fleet.State) []fleet.Maintenance {
 
 // Disks returns what is known of the disks of nodes.
 func (v *View) Disks() diskcheck.Source {
-	return diskcheck.Source{Inventory: v.Inventory, Ran: v.LastImage, Contents: v.from.ImageContents}
+	return diskcheck.Source{Inventory: v.Inventory, Ran: v.LastImage, Boots: v.Boots, Contents: v.from.ImageContents}
 }
 
 // Checker returns the checks of a change with the facts that they need. The caller adds who makes the change, and how.

@@ -106,8 +106,6 @@ func (f Match) configurationDoubt(state fleet.State, m fleet.UnknownMachine) str
 		return "the node has no address on the machine's network"
 	case !f.Node.Netboots(network):
 		return "another server boots the node, so it may be running"
-	case erasesData(state.DiskLayoutOf(f.Node)) && !f.isAwaited(m.Last) && !f.ByUUID:
-		return "the node erases what it finds on its disks"
 	case f.Interface.MAC == fleet.MAC{}: // no machine loses the node
 		return ""
 	case f.Node.AssetKey != "":
@@ -116,18 +114,6 @@ func (f Match) configurationDoubt(state fleet.State, m fleet.UnknownMachine) str
 		return "the node is held, which a new MAC address ends"
 	}
 	return ""
-}
-
-// erasesData reports whether a boot with a layout may destroy data that the node has not written.
-func erasesData(l fleet.DiskLayout) bool {
-	on := func(b *bool) bool { return b != nil && *b }
-	partition := func(p fleet.Partition) bool {
-		return on(p.WipePartitionEntry) || p.ShouldExist != nil && !*p.ShouldExist
-	}
-	disk := func(d fleet.Disk) bool { return on(d.WipeTable) || slices.ContainsFunc(d.Partitions, partition) }
-	return slices.ContainsFunc(l.Disks, disk) ||
-		slices.ContainsFunc(l.RAID, func(r fleet.RAID) bool { return on(r.Wipe) }) ||
-		slices.ContainsFunc(l.Filesystems, func(f fleet.Filesystem) bool { return on(f.Wipe) })
 }
 
 // Observed is what controllers know of machines beside the configuration.

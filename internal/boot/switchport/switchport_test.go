@@ -163,7 +163,7 @@ func TestMachineBecomesTheNodeOfItsPort(t *testing.T) {
 		"an asset key":          {func(x *scene) { x.node.AssetKey = "CZ1" }, false, "asset key"},
 		"held":                  {add(fleet.HoldNodes{Names: []string{"n1"}, Hold: true}), false, "is held"},
 		"it keeps foreign data": {func(x *scene) { x.node.Scratch = "nvme" }, true, confirm},
-		"it erases disks":       {all(noMAC, erases), false, "erases what it finds"},
+		"it erases disks":       {all(noMAC, erases), true, confirm},
 		"two machines":          {other("BIOS", time.Minute), false, "other machines ask"},
 		"one has gone":          {other("BIOS", time.Hour), true, confirm},
 		"awaited elsewhere":     {all(noMAC, discover, ports("sw1:7", "sw2:9")), false, "for node n1 at sw1:7; " + confirm},

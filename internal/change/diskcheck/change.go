@@ -47,7 +47,8 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 		}
 		f, was := after.plan(name, in), before.plan(name, old)
 		isCopy := func() bool { return old.key == "" && stored()[in.key] } // as for a new or a renamed node
-		if reason := cmp.Or(f.Refusal, f.Fallback); strict && reason != "" {
+		// A release follows the layout that needs it.
+		if reason := cmp.Or(f.Refusal, f.Fallback); strict && reason != "" && len(f.Unreleased) == 0 {
 			had := cmp.Or(was.Refusal, was.Fallback)
 			isOld := reason == had || had != "" && old.key == in.key
 			if !isOld && (after.check(in) == nil || !isCopy()) {
@@ -57,16 +58,13 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 		if reason := newVitalMount(old.layout, in.layout); strict && reason != "" && !isCopy() {
 			refused.add(Refused, f, reason)
 		}
-		if strict && f.shifted && f.Unstable != was.Unstable {
-			refused.add(Refused, f, f.Unstable)
-		}
 		if len(refused.notes) > 0 {
 			continue
 		}
 		if old.key == in.key { // only the image changes
 			f = f.without(was)
 		}
-		f.Steps, f.Warnings = added(f.Steps, was.Steps), added(f.Warnings, was.Warnings)
+		f.Warnings = added(f.Warnings, was.Warnings)
 		f.Warnings = append(f.Warnings, encryptionSwitch(old.layout, in.layout)...)
 		f.Lacks = after.lacking(ctx, in)
 		if hidden := after.hidden(ctx, in); hidden != nil {
@@ -115,7 +113,7 @@ func idleSettings(s fleet.Settings) (warnings []string) {
 
 // without returns f without the risks that an earlier forecast has as well.
 func (f Forecast) without(was Forecast) Forecast {
-	f.UsesDisks, f.Unstable = false, "" // neither depends on the image
+	f.UsesDisks = false // which does not depend on the image
 	if f.Refusal == was.Refusal {
 		f.Refusal = ""
 	}

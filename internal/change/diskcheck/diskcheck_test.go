@@ -86,22 +86,21 @@ func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 	const wiped = "scratch=all scratch_wipe=true"
 	const at = "scratch=nvme filesystems./dev/md/scratch.path="
 	for name, c := range map[string]struct{ node, before, after, refusal, warning string }{
-		"blank disks":         {"n1", "", "scratch=nvme", "", ""},
-		"a foreign disk":      {"n1", "", "scratch=all", "sda", ""},
-		"no such disk":        {"n1", "", "scratch=model=X", "matches no disk", ""},
-		"a wipe":              {"n1", "", wiped, "", "DESTROYS DATA; /dev/sda (Z-n1)"},
+		"blank disks":    {"n1", "", "scratch=nvme", "", ""},
+		"a foreign disk": {"n1", "", "scratch=all", "sda", ""},
+		"no such disk":   {"n1", "", "scratch=model=X", "matches no disk", ""},
+		"a wipe": {"n1", "", wiped, "", "(ext4 on /dev/sda); to keep it, choose other disks; to erase it, " +
+			"run samara disks release n1"},
 		"unknown disks":       {"new", "", "scratch=all", "", "no disks were reported"},
 		"wrong anywhere":      {"new", "", "swap=1G", "swap has no disk", ""},
 		"a small cache":       {"n1", "", "root=disk cache=nvme cache_size=512M", "too small", ""},
 		"a larger image":      {"n1", "root=disk cache=nvme", "root=disk cache=nvme image=large", "too small", ""},
 		"a missing program":   {"n1", "", "scratch=nvme image=other", "", "mkfs.xfs (package xfsprogs)"},
-		"a kernel name":       {"n1", "", "scratch=/dev/nvme1n1 scratch_wipe=true", "", "may be another disk"},
 		"a missing module":    {"n1", "scratch=nvme", "scratch=nvme image=other", "", "modules raid0 of kernel 6.12"},
 		"broken, and renamed": {"n2", "swap=1G", "swap=1G", "", "swap has no disk"},
 		"broken, other field": {"n1", "scratch=all", "scratch=all rack=r1", "", ""},
 		"broken, other image": {"n1", "scratch=all", "scratch=all image=large", "", ""},
 		"broken, same reason": {"n1", "scratch=hdd", "scratch=hdd root=tmpfs", "", "does not get ready"},
-		"no further loss":     {"n1", wiped, wiped + " root=tmpfs", "", ""},
 		"hidden files":        {"n1", "", at + "/var", "", "at /var hides the files"},
 		"hidden as before":    {"n1", at + "/var", at + "/var image=large", "", ""},
 		"a vital directory":   {"n1", "", at + "/etc", "at /etc hides", ""},
@@ -132,55 +131,6 @@ func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 	}
 }
 
-func TestWipeOfAKernelName(t *testing.T) {
-	for _, c := range []struct{ disks, device, want string }{ // a remote disk has a star
-		{"sda nvme0n1", "/dev/sda", ""},
-		{"sda sdb*", "/dev/sda", ""},
-		{"sda* sdb*", "/dev/sdb", ""},
-		{"sda sdb", "/dev/disk/by-path/sdb", ""},
-		{"sda sdb sdaa*", "/dev/sdb", "warning"},
-		{"sda sdb* sdc", "/dev/sdb", "refusal"},
-		{"sda* sdb sdc", "/dev/sdb1", "refusal"},
-	} {
-		var found fleet.DiskInventory
-		for _, text := range strings.Fields(c.disks) {
-			name, isRemote := strings.CutSuffix(text, "*")
-			d := fleet.FoundDisk{Name: name, BusPath: name, Size: 4e12, Remote: map[bool]string{true: "iSCSI"}[isRemote]}
-			found.Disks = append(found.Disks, d)
-		}
-		s := Source{Inventory: func(string) (fleet.DiskInventory, time.Time, bool) { return found, time.Time{}, true }}
-		n, wipe := node(t, "n1", ""), true
-		n.Filesystems = []fleet.Filesystem{{Device: c.device, Format: "xfs", Wipe: &wipe}}
-		before := newCluster(t)
-		change := Change{Before: before, After: apply(t, before, fleet.Put(n)), Nodes: []string{"n1"}}
-		warnings, err := s.Check(t.Context(), change)
-		got := ""
-		if err != nil {
-			got = "refusal"
-		} else if len(warnings) > 0 {
-			got = "warning"
-		}
-		if got != c.want || got != "" && !strings.Contains(fmt.Sprint(warnings, err), "may be another disk") {
-			t.Errorf("%s among %s: got %q, %v; want %q", c.device, c.disks, warnings, err, c.want)
-		}
-	}
-}
-
-func TestAdviceForAKernelNameHasOnlySelectorsThatMatch(t *testing.T) {
-	wipe := true
-	layout := fleet.DiskLayout{Filesystems: []fleet.Filesystem{{Device: "/dev/sda", Format: "xfs", Wipe: &wipe}}}
-	for want, d := range map[string]fleet.FoundDisk{
-		"by the selector path=ata-1,": {Name: "sda", BusPath: "ata-1"},
-		"by a selector,":              {Name: "sda"},
-		"by its path":                 {Name: "sda", BusPath: "ata-1", Spared: true},
-	} {
-		got, _ := unstableName(layout, fleet.DiskInventory{Disks: []fleet.FoundDisk{d, {Name: "sdb"}}})
-		if !strings.Contains(got, "name the disk "+want) {
-			t.Errorf("%+v: got %q, want the advice %q", d, got, want)
-		}
-	}
-}
-
 func TestWritableLayerTakesEitherFilesystem(t *testing.T) {
 	state := apply(t, newCluster(t), fleet.Put(node(t, "n1", "root=disk cache=nvme")))
 	for format, lacks := range map[string]bool{"ext4": false, "xfs": false, "btrfs": true} {
@@ -194,7 +144,7 @@ func TestWritableLayerTakesEitherFilesystem(t *testing.T) {
 	}
 }
 
-// equalNodes returns a change that adds nodes whose next boot destroys data.
+// equalNodes returns a change that adds nodes whose disks wait for a release.
 func equalNodes(t testing.TB, count int) Change {
 	c := Change{Before: newCluster(t)}
 	var nodes []fleet.Node
@@ -209,7 +159,7 @@ func equalNodes(t testing.TB, count int) Change {
 func TestEqualNodesShareAWarning(t *testing.T) {
 	warnings, err := machines(8).Check(t.Context(), equalNodes(t, 20))
 	if err != nil || len(warnings) != 1 || !strings.HasPrefix(warnings[0], "nodes n[0-19]: ") ||
-		!strings.HasSuffix(warnings[0], "(as on n0)") {
+		!strings.HasSuffix(warnings[0], "samara disks release 'n[0-19]'") {
 		t.Errorf("got %q, %v; want one warning", warnings, err)
 	}
 }
@@ -227,8 +177,8 @@ func TestHeldNodeBootsWithTheDisksOfItsHold(t *testing.T) {
 	s := apply(t, newCluster(t), fleet.Put(node(t, "n1", "scratch=all scratch_wipe=true")),
 		fleet.HoldNodes{Names: []string{"n1"}, Hold: true}, fleet.Put(node(t, "n1", "")))
 	notes := Summarize(machines(2).Forecasts(t.Context(), s, []string{"n1"}), true)
-	if len(notes) != 1 || notes[0].Kind != Destroys {
-		t.Errorf("got %v, want a note of destroyed data", notes)
+	if len(notes) != 1 || notes[0].Kind != Refused {
+		t.Errorf("got %v, want a note of data that is not released", notes)
 	}
 }
 
@@ -260,42 +210,5 @@ func TestContentsOfAnImage(t *testing.T) {
 	}
 	if !c.Filled["/usr"] || !c.Filled["/usr/lib/modules/6.12"] || c.Filled["/scratch"] {
 		t.Errorf("got the filled directories %v", c.Filled)
-	}
-}
-
-func TestAKernelThatNoLongerSparesADiskIsWarnedOf(t *testing.T) {
-	const settings = "scratch=all scratch_wipe=true"
-	b := fleet.Blob{Digest: fleet.Digest{1}, Size: 1 << 30}
-	withKernel := func(image, release string) fleet.Command {
-		v := fleet.ImageVersion{Root: b, Torrent: b, Kernel: b, Initramfs: b, Arch: "amd64", KernelRelease: release}
-		return fleet.AddImageVersion{Image: image, Version: v, Holders: []string{"head"}}
-	}
-	for _, c := range []struct {
-		kernel          string
-		inBay, destroys bool
-	}{{"6.9.12-amd64", true, false}, {"6.10.0", true, true}, {"7.0.1", true, true}, {"6.10.0", false, false}} {
-		s := machines(2)
-		ordinary := s.Inventory
-		s.Inventory = func(node string) (fleet.DiskInventory, time.Time, bool) {
-			found, seen, ok := ordinary(node)
-			found.Disks[2].Spared, found.Disks[2].InBay = true, c.inBay
-			return found, seen, ok
-		}
-		before := apply(t, newCluster(t), withKernel("old", "5.14.0"), withKernel("next", c.kernel),
-			fleet.Put(node(t, "n1", settings+" image=old")))
-		after := apply(t, before, fleet.Put(node(t, "n1", settings+" image=next")))
-
-		notes := fmt.Sprint(Summarize(s.Forecasts(t.Context(), before, []string{"n1"}), true))
-		if !strings.Contains(notes, "destroys no data") || strings.Contains(notes, "add serial!=Z-n1") != c.inBay {
-			t.Errorf("%+v: the notes before the change are %s", c, notes)
-		}
-		warnings, err := s.Check(t.Context(), Change{Before: before, After: after, Nodes: []string{"n1"}})
-		for what, said := range map[string][]string{
-			"the change": warnings, "a reboot": s.Losses(t.Context(), after, []string{"n1"}),
-		} {
-			if err != nil || strings.Contains(fmt.Sprint(said), "DESTROYS DATA; /dev/sda (Z-n1)") != c.destroys {
-				t.Errorf("%+v: %s warns with %q, %v", c, what, said, err)
-			}
-		}
 	}
 }

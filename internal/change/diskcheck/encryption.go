@@ -43,15 +43,11 @@ func savesCrashDumps(s fleet.Settings) bool {
 
 // encryptionSwitch returns the warnings about a change of layout that switches encryption on or off.
 func encryptionSwitch(old, l fleet.DiskLayout) []string {
-	lost := ""
-	if slices.ContainsFunc(l.RAID, func(r fleet.RAID) bool { return r.Name == fleet.ScratchRAID }) {
-		lost = ", and destroys what scratch holds"
-	}
 	switch {
 	case !encryption.IsUsed(old) && encryption.IsUsed(l):
-		return []string{"encrypt_disks applies from the next boot on" + lost + "; " + diskplan.OlderPlainText}
+		return []string{"encrypt_disks applies from the next boot on; " + diskplan.OlderPlainText}
 	case encryption.IsUsed(old) && !l.Encrypt:
-		return []string{"encrypt_disks is switched off, so the next boot writes to the disks in plain text" + lost}
+		return []string{"encrypt_disks is switched off, so the next boot writes to the disks in plain text"}
 	}
 	return nil
 }

@@ -15,8 +15,6 @@ func TestChangesOfEncryptionAreWarnedOf(t *testing.T) {
 	for name, c := range map[string]struct{ before, after, warning string }{
 		"switched on":             {plain, on, "older plain text stays on the disk"},
 		"switched off":            {on, plain, "writes to the disks in plain text"},
-		"on, and scratch is lost": {plain, on, "next boot on, and destroys what scratch holds"},
-		"off, and it is lost":     {on, plain, "plain text, and destroys what scratch holds"},
 		"a kernel without it":     {plain, on, "lacks the modules dm-crypt of kernel 6.12"},
 		"nothing to encrypt":      {"", "encrypt_disks=true", "encrypt_disks has no effect"},
 		"another filesystem":      {on, on + data, "the filesystem at /data stays plain text"},

@@ -11,7 +11,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
-	"github.com/samara-hpc/samara/internal/image/kmod"
 	"github.com/samara-hpc/samara/internal/lib/memo"
 )
 
@@ -19,6 +18,7 @@ import (
 type Source struct {
 	Inventory func(node string) (found fleet.DiskInventory, seen time.Time, ok bool)
 	Ran       fleet.LastImages
+	Boots     func(node string) []fleet.Boot // the newest first; with nil, none are known
 
 	// Contents returns what an image version has for its default kernel. With nil, images are not checked.
 	Contents func(context.Context, fleet.ImageVersion) (Contents, error)
@@ -38,10 +38,12 @@ type Forecast struct {
 	Refusal   string          `json:"refusal,omitempty"`  // why it changes no disk, and does not get ready
 	Fallback  string          `json:"fallback,omitempty"` // why it runs in RAM, although Root is disk
 	Lacks     string          `json:"lacks,omitempty"`    // what must be installed in its image
-	Unstable  string          `json:"unstable,omitempty"` // why a wipe setting may hit another disk than Steps have
 	Warnings  []string        `json:"warnings,omitempty"` // what is probably a mistake
 
-	shifted bool // whether remote disks are the reason for Unstable
+	// Unreleased is the data that a wipe setting would erase and may not. It is the reason for Refusal or Fallback.
+	Unreleased []diskplan.Data `json:"unreleased,omitempty"`
+
+	erased []diskplan.Data // see diskplan.Plan
 }
 
 // An input is what the configuration gives to the next boot of a node.
@@ -69,10 +71,19 @@ type forecaster struct {
 	invalid map[string]error // by input.key
 	lacks   map[inputKey]string
 	hides   map[inputKey][]string
+	earlier map[fleet.Revision]fleet.State
 }
 
 func (s Source) forecaster(state fleet.State) *forecaster {
-	return &forecaster{s, state, state.Resolver(), map[string]error{}, map[inputKey]string{}, map[inputKey][]string{}}
+	return &forecaster{
+		Source:  s,
+		state:   state,
+		resolve: state.Resolver(),
+		invalid: map[string]error{},
+		lacks:   map[inputKey]string{},
+		hides:   map[inputKey][]string{},
+		earlier: map[fleet.Revision]fleet.State{},
+	}
 }
 
 // Forecasts returns a forecast for each of some nodes of a state, without Running. A node that is held has the disk
@@ -81,14 +92,7 @@ func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string
 	f := s.forecaster(state)
 	all := make([]Forecast, 0, len(nodes))
 	for _, name := range nodes {
-		n, _ := f.resolve(name)
-		next := n
-		if state.HeldAt(name) != 0 {
-			held, _ := state.For(name).Resolve(name) // only nodes that existed are held
-			held.LocalBoot = n.LocalBoot             // no hold keeps this setting
-			next = held
-		}
-		in := f.inputOf(n, next.DiskLayout())
+		in, next := f.nextInput(name)
 		one := f.plan(name, in)
 		if w, _ := state.Wipe(name); w.IsOpen() && w.Result != nil {
 			one.Steps, one.Fallback = nil, ""
@@ -99,6 +103,17 @@ func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string
 		all = append(all, one)
 	}
 	return all
+}
+
+// nextInput returns the input of the next boot of a node, and the node with the settings of its hold.
+func (f *forecaster) nextInput(name string) (input, fleet.Node) {
+	n, _ := f.resolve(name)
+	next := n
+	if f.state.HeldAt(name) != 0 {
+		next, _ = f.state.For(name).Resolve(name) // only nodes that existed are held
+		next.LocalBoot = n.LocalBoot              // no hold keeps this setting
+	}
+	return f.inputOf(n, next.DiskLayout()), next
 }
 
 // latestInput returns the input of a node without regard to its hold. It is zero if there is no such node.
@@ -130,7 +145,6 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	found, seen, known := f.Inventory(node)
 	if known {
 		one.Found, one.Seen = &found, seen
-		one.Unstable, one.shifted = unstableName(in.layout, found)
 	}
 	if w, ok := f.state.Wipe(node); ok && w.IsOpen() && w.Result == nil {
 		for _, d := range w.Disks {
@@ -140,8 +154,12 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	err := f.check(in)
 	if err == nil && known && one.UsesDisks {
 		var plan diskplan.Plan
-		next := atNextBoot(found, one.Wiped, in.kernel)
-		plan, err = diskplan.New(in.layout, next, diskplan.Options{ImageSize: in.of.Size()})
+		next, o := atNextBoot(found, one.Wiped), diskplan.Options{ImageSize: in.of.Size()}
+		if plan, err = diskplan.New(in.layout, next, o); len(plan.Unreleased()) > 0 {
+			o.Released = f.released(node) // which costs more than a plan
+			plan, err = diskplan.New(in.layout, next, o)
+		}
+		one.erased, one.Unreleased = plan.Erased, plan.Unreleased()
 		one.Steps, one.Fallback, one.Warnings = plan.Steps, plan.NoCache, plan.Warnings
 	}
 	if err != nil {
@@ -150,15 +168,12 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	return one
 }
 
-// atNextBoot returns an inventory as a kernel release will find it, once the disks with some serial numbers are blank.
-func atNextBoot(found fleet.DiskInventory, wiped []string, kernel string) fleet.DiskInventory {
+// atNextBoot returns an inventory as a boot will find it, once the disks with some serial numbers are blank.
+func atNextBoot(found fleet.DiskInventory, wiped []string) fleet.DiskInventory {
 	found.Disks = slices.Clone(found.Disks)
 	for i, d := range found.Disks {
 		if d.Remote == "" && (slices.Contains(wiped, d.Serial) || slices.Contains(wiped, d.WWID)) {
 			found.Disks[i].Content, found.Disks[i].Partitions = fleet.DiskContent{}, nil
-		}
-		if d.InBay && kmod.AtLeast(kernel, 6, 10) {
-			found.Disks[i].Spared = false
 		}
 	}
 	return found

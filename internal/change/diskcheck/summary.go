@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -19,7 +20,6 @@ type Kind string
 // The kinds of notes.
 const (
 	Destroys Kind = "destroys" // data is lost
-	Unstable Kind = "unstable" // a wipe setting names a disk by a kernel name that another one may get
 	Refused  Kind = "refused"  // no disk is changed, and the node does not get ready
 	Unknown  Kind = "unknown"  // the node has not reported its disks
 	Lacks    Kind = "lacks"    // the image lacks a program or a module
@@ -31,7 +31,7 @@ const (
 )
 
 // kinds are the kinds of notes, the gravest first.
-var kinds = [...]Kind{Destroys, Unstable, Refused, Unknown, Lacks, Doubtful, Fallback, Root, SetUp, Unused}
+var kinds = [...]Kind{Destroys, Refused, Unknown, Lacks, Doubtful, Fallback, Root, SetUp, Unused}
 
 // A Note is one thing that the next boot does on some nodes.
 type Note struct {
@@ -45,7 +45,12 @@ type Note struct {
 
 // String returns "NODES: TEXT".
 func (n Note) String() string {
-	text := fleet.NodeRange(n.Nodes) + ": " + n.Text
+	text := n.Text
+	if len(n.Nodes) > 0 { // one release takes any number of nodes
+		const command = "samara disks release "
+		text = strings.ReplaceAll(text, command+diskplan.AnyNode, command+phrase.ShellWord(hostlist.Fold(n.Nodes)))
+	}
+	text = fleet.NodeRange(n.Nodes) + ": " + text
 	if n.Example != "" {
 		text += " (as on " + n.Example + ")"
 	}
@@ -83,17 +88,10 @@ func (s *summary) sorted() []Note {
 
 // addRisks adds what an administrator must know of a forecast before the boot.
 func (s *summary) addRisks(f Forecast) {
-	if lost := f.destruction(); lost != "" {
-		s.add(Destroys, f, "the next boot DESTROYS DATA; "+lost)
-	}
-	if f.Unstable != "" {
-		s.add(Unstable, f, f.Unstable)
-	}
 	if f.Refusal != "" {
 		s.add(Refused, f, "the next boot changes no disk, and does not get ready: "+f.Refusal)
 	} else if f.UsesDisks && f.Found == nil {
-		s.add(Unknown, f, "no disks were reported yet, so the layout is checked only at the next boot, "+
-			"which erases what a wipe setting covers")
+		s.add(Unknown, f, "no disks were reported yet, so the layout is checked only at the next boot")
 	}
 	if f.Fallback != "" {
 		s.add(Fallback, f, "the next boot runs in RAM: "+f.Fallback)
@@ -122,7 +120,9 @@ func Summarize(all []Forecast, enable bool) []Note {
 		switch {
 		case f.UsesDisks && !enable:
 			s.add(Unused, f, "the next boot sets up no disk, scratch or swap; the data stays on the disks")
-		case len(f.Steps) > 0 && f.destruction() == "" && f.Unstable == "":
+		case f.destruction() != "":
+			s.add(Destroys, f, "the next boot erases what was made or released for that; "+f.destruction())
+		case len(f.Steps) > 0:
 			s.add(SetUp, f, "the next boot sets up the disks, and destroys no data")
 		}
 	}
@@ -174,7 +174,7 @@ func (f Forecast) Likeness(texts ...string) string {
 	return strings.Join(lines, "\n")
 }
 
-// Losses returns warnings about the pending wipes of nodes, and about their layouts that destroy data.
+// Losses returns warnings about the pending wipes of nodes, and about their layouts that wait for a release.
 func (s Source) Losses(ctx context.Context, state fleet.State, nodes []string) (warnings []string) {
 	s.Contents = nil // which may take minutes
 	all := s.Forecasts(ctx, state, nodes)
@@ -191,11 +191,16 @@ func (s Source) Losses(ctx context.Context, state fleet.State, nodes []string) (
 	if !state.DisksEnabled() {
 		return warnings
 	}
-	const most = 5
-	for _, note := range Shorten(Summarize(all, true), most) {
-		if note.Kind == Destroys {
-			warnings = append(warnings, note.String())
+	var waiting []string
+	for _, f := range all {
+		if len(f.Unreleased) > 0 {
+			waiting = append(waiting, f.Name)
 		}
+	}
+	if waiting != nil {
+		const text = "the next boot cannot set up the disks, since they hold data that nobody has released; " +
+			"see samara disks release " + diskplan.AnyNode + " --dry-run"
+		warnings = append(warnings, Note{Nodes: waiting, Text: text}.String())
 	}
 	return warnings
 }

@@ -9,22 +9,50 @@ import (
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-// checkDisks returns why the disks of a node would not work after a change, or else warnings. A rollback and an import
-// bring what a site has lived with, so they get warnings only.
+// checkDisks returns why the disks of a node would not work after a change, or else warnings and harms. A rollback and
+// an import bring what a site has lived with, so only a harm stops them.
 func (c Checker) checkDisks(ctx context.Context, change rules.Change) ([]string, error) {
 	if len(change.Nodes) == 0 {
 		return nil, nil
 	}
 	defer patience.Step(ctx, "check disks")()
-	warnings, refusal := c.Disks.Check(ctx, diskChange(change, c.Restores || change.Edit.Import))
-	return warnings, cmp.Or(ctx.Err(), refusal)
+	disks := diskChange(change, c.Restores || change.Edit.Import)
+	warnings, refusal := c.Disks.Check(ctx, disks)
+	if err := cmp.Or(ctx.Err(), refusal); err != nil {
+		return nil, err
+	}
+	harms, _ := c.Disks.Erasures(disks)
+	return warnings, harm.Err(harms...)
 }
 
-// warnOfDisks is checkDisks for a change of images, which is never refused because of disks.
+// withReleases returns the result of a change with the releases that let nodes erase what its harms name.
+func (c Checker) withReleases(ctx context.Context, r Result, change rules.Change) (Result, error) {
+	edit, isEdit := r.Entry.Command.(fleet.Edit)
+	disks := diskChange(change, true)
+	if !slices.Contains(harm.KindsOf(r.Harms), fleet.HarmEraseData) { // then releases can only end
+		lacksRelease := func(node string) bool { return change.Before.ReleasedData(node) == nil }
+		disks.Nodes = slices.DeleteFunc(slices.Clone(disks.Nodes), lacksRelease)
+	}
+	if _, edit.Releases = c.Disks.Erasures(disks); !isEdit || edit.Releases == nil {
+		return r, nil
+	}
+	raised := FormatWarnings(change.Before, r.Entry) != nil
+	r.Entry.Command = edit
+	if raises := FormatWarnings(change.Before, r.Entry); raises != nil {
+		if !raised {
+			r.Warnings = append(r.Warnings, raises...)
+		}
+		return r, c.CheckFormat(ctx, r.Entry)
+	}
+	return r, nil
+}
+
+// warnOfDisks is checkDisks for a change of images, which only a harm stops.
 func (c Checker) warnOfDisks(ctx context.Context, change rules.Change) ([]string, error) {
 	c.Restores = true
 	return c.checkDisks(ctx, change)
@@ -34,8 +62,8 @@ func diskChange(c rules.Change, lenient bool) diskcheck.Change {
 	return diskcheck.Change{Before: c.Before, After: c.After, Nodes: c.Nodes, Lenient: lenient}
 }
 
-// RolloutLosses returns warnings about the data that the boots of a planned rollout destroy, and about soft reboots
-// that become real ones.
+// RolloutLosses returns warnings about the wipes and the unreleased data that the boots of a planned rollout meet, and
+// about soft reboots that become real ones.
 func RolloutLosses(
 	ctx context.Context, disks diskcheck.Source, c rollout.Cluster, plan fleet.Rollout,
 ) (warnings []string) {

@@ -74,7 +74,7 @@ func (x *Wipes) KeepConfirmed(ctx context.Context) error {
 	return nil
 }
 
-// Confirm asks the leader for its revision, if a state has a pending wipe.
+// Confirm asks the leader for the revision that a quorum confirms, if a state has a pending wipe.
 func (x *Wipes) Confirm(ctx context.Context, state fleet.State) {
 	ctx, cancel := context.WithTimeout(ctx, wipestatus.CurrentFor)
 	defer cancel()
@@ -82,7 +82,7 @@ func (x *Wipes) Confirm(ctx context.Context, state fleet.State) {
 	for w := range state.Wipes() {
 		if w.IsOpen() && w.Result == nil {
 			at := x.now()
-			if newest, err := x.store.Read(ctx, fleet.Default); err == nil {
+			if newest, err := x.store.Read(ctx, fleet.Linearizable); err == nil {
 				c = &wipestatus.Confirmation{Revision: newest.Revision(), At: at}
 			}
 			break

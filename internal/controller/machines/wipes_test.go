@@ -29,7 +29,7 @@ type wipeRig struct {
 
 func newWipeRig(t *testing.T) *wipeRig {
 	r := &wipeRig{t: t, journal: observe.New(func(fleet.MAC) (string, bool) { return "n2", true }, time.Now)}
-	nodes := []fleet.NodeWipe{{Node: "n2", Disks: []fleet.WipeDisk{{Serial: "A"}}}}
+	nodes := []fleet.NodeWipe{{Node: "n2", Disks: []fleet.WipeDisk{{Serial: "A", Fingerprint: "f"}}}}
 	r.Reset(statetest.Cluster(t, fleet.Put(fleet.Node{Name: "n2"}), fleet.OrderWipe{ID: "w1", Nodes: nodes}))
 	record := func(e events.Event) { r.events = append(r.events, e) }
 	r.wipes = &Wipes{store: r, present: r.journal.Present, record: record, now: func() time.Time { return wipeTime }}
@@ -58,6 +58,9 @@ func (r *wipeRig) wantManifest(when, want string) {
 	got := "none"
 	if o := r.wipes.Order(r.State(), "n2"); o != nil {
 		got = fmt.Sprintf("%d disks, current %t, %q", len(o.Disks), o.Current, o.Failure)
+		if len(o.Disks) > 0 && (o.Disks[0].Fingerprint != "") != o.Current {
+			r.t.Errorf("%s: got %+v; an agent of 0.4.0 erases a disk that has the fingerprint", when, o)
+		}
 	}
 	if got != want {
 		r.t.Errorf("%s: got the order %s, want %s", when, got, want)

@@ -365,38 +365,6 @@ func TestDiskInAHotSwapBayIsNotRemovable(t *testing.T) {
 	}
 }
 
-func TestDisksThatAnEarlierReleaseSparedAreMarked(t *testing.T) {
-	behind := func(m machine, module string) string {
-		m.write("drivers/platform", "module->sys/module/"+module)
-		return m.device("sys/devices/platform", "host", "platform", "driver->drivers/platform")
-	}
-	sata := func(files ...string) func(machine) {
-		return func(m machine) { m.scsi("sda", m.pci("01", "ahci")+"/ata8/host7", files...) }
-	}
-	emmc := func(module string) func(machine) {
-		return func(m machine) {
-			m.disk("mmcblk0", m.device(behind(m, module)+"/mmc_host/mmc0", "mmc0:0001", "mmc", "driver->drivers/mmcblk"))
-		}
-	}
-	for what, c := range map[string]struct {
-		add  func(machine)
-		want bool
-	}{
-		"in a hot-swap bay":       {sata("block/sda/removable=1"), true},
-		"at an internal port":     {sata("block/sda/removable=0"), false},
-		"with a removable medium": {func(m machine) { m.virtio("vda", "removable=1") }, false},
-		"in an AMD Seattle":       {func(m machine) { m.scsi("sda", behind(m, "ahci_seattle")+"/ata8/host7") }, true},
-		"the eMMC of a BlueField": {emmc("dw_mmc_bluefield"), true},
-		"another eMMC":            {emmc("sdhci_acpi"), false},
-	} {
-		m := newMachine(t)
-		c.add(m)
-		if got := m.scan().Disks[0]; got.Spared != c.want || got.InBay != (what == "in a hot-swap bay") {
-			t.Errorf("%s: got %+v, want Spared %t, and InBay only in a bay", what, got, c.want)
-		}
-	}
-}
-
 func TestOnlyAUniqueWWIDIsReported(t *testing.T) {
 	for wwid, want := range map[string]string{
 		"naa.600508b1001c4d41\n": "naa.600508b1001c4d41", "naa.0000000000000000": "", "t10.ATA     Disk S2": "",

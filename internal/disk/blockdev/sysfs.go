@@ -114,16 +114,6 @@ func isRemovable(dir string) bool {
 	return readText(dir, "removable") == "1" && !ataPort.MatchString(resolve(dir, "device"))
 }
 
-// needsLaterModule reports whether a device is behind a driver that kmod.DiskDrivers got after the release of format 9.
-func needsLaterModule(device string) bool {
-	for dir := device; len(dir) > 1; dir = filepath.Dir(dir) {
-		if slices.Contains([]string{"ahci_seattle", "dw_mmc_bluefield"}, linkName(dir, "driver/module")) {
-			return true
-		}
-	}
-	return false
-}
-
 // Count returns the number of drives with a fixed medium, local or not. It asks no disk.
 func (s Scanner) Count() int {
 	return len(slices.DeleteFunc(s.diskDirs(), func(dir string) bool {
@@ -206,8 +196,6 @@ func (s Scanner) describe(dir string) (d fleet.FoundDisk, wwid string) {
 	d = geometry(dir)
 	device := resolve(dir, "device")
 	d.Kind, d.Removable = fleet.DiskSSD, isRemovable(dir) || usbBus.MatchString(device)
-	d.InBay = !d.Removable && readText(dir, "removable") == "1"
-	d.Spared = d.InBay || !d.Removable && needsLaterModule(device)
 	if readText(dir, "queue/rotational") == "1" {
 		d.Kind = fleet.DiskHDD
 	}

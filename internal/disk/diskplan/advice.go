@@ -15,6 +15,7 @@ const AnyNode = "NODE"
 
 // NameNode returns the text of a refusal with a node's name in place of AnyNode.
 func NameNode(text, node string) string {
+	text = strings.ReplaceAll(text, " disks release "+AnyNode, " disks release "+node)
 	return strings.ReplaceAll(text, " wipe "+AnyNode+" --", " wipe "+node+" --")
 }
 

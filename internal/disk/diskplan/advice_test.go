@@ -43,7 +43,7 @@ func TestAdvisedSelectorKeepsTheDisk(t *testing.T) {
 func TestAdviceTellsTheVolumesOfOneControllerApart(t *testing.T) {
 	a, b := holding(nvme(0), mounted), nvme(1)
 	a.Serial, a.WWID, b.Serial, b.WWID = "P", "naa.1", "P", "naa.2"
-	_, err := New(layout(t, `"scratch":"all"`), fleet.DiskInventory{Disks: disks{a, b}}, image)
+	_, err := newReleased(layout(t, `"scratch":"all"`), fleet.DiskInventory{Disks: disks{a, b}}, image)
 	if text := fmt.Sprint(err); !strings.Contains(text, "path!=pci-0 ") || !strings.Contains(text, "--serial naa.1") {
 		t.Errorf("got %v, want the path and the WWID of the first volume", err)
 	}
@@ -56,7 +56,7 @@ func TestOldArrayThatNothingUsesMayBeErased(t *testing.T) {
 			Disks:  disks{holding(nvme(0), member), foreign(nvme(1), member)},
 			Arrays: []fleet.FoundArray{{Name: "md127", Content: fleet.DiskContent{Type: "xfs", InUse: use}}},
 		}
-		_, err := New(layout(t, `"scratch":"nvme","scratch_wipe":true`), found, image)
+		_, err := newReleased(layout(t, `"scratch":"nvme","scratch_wipe":true`), found, image)
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("an array that is mounted at %q: got %v, want %s", use, err, want)
 		}
@@ -68,12 +68,12 @@ func TestWarningOfABootMirrorInScratchHasASelectorWithoutIt(t *testing.T) {
 		mirror, other := nvme(0), nvme(2)
 		mirror.Model, mirror.Size, other.Size = model, 447*gib, 894*gib
 		found := fleet.DiskInventory{Disks: disks{mirror, nvme(1), other}}
-		plan, err := New(layout(t, `"scratch":"nvme"`), found, image)
+		plan, err := newReleased(layout(t, `"scratch":"nvme"`), found, image)
 		if err != nil || len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], "nvme0n1 (serial S0) has 447") {
 			t.Fatalf("got %q, %v; want a warning of nvme0n1", plan.Warnings, err)
 		}
 		_, term, _ := strings.Cut(strings.TrimSuffix(plan.Warnings[0], " to the selector"), "add ")
-		plan, err = New(layout(t, `"scratch":"nvme,`+term+`"`), found, image)
+		plan, err = newReleased(layout(t, `"scratch":"nvme,`+term+`"`), found, image)
 		if err != nil || len(plan.Warnings) > 0 || len(plan.Arrays[0].Members) != 2 {
 			t.Errorf("with %s: got %q, %+v, %v; want two members", term, plan.Warnings, plan.Arrays, err)
 		}

@@ -13,6 +13,8 @@ import (
 // A disk is a found disk, and what the layout asks of it.
 type disk struct {
 	fleet.FoundDisk
+	identity string // tells it from other disks in the ids of its Data
+
 	wants []want
 	whole string // the array or filesystem that takes it without a partition table
 
@@ -21,7 +23,6 @@ type disk struct {
 	wipeArray bool   // whether that array may erase what else the disk holds
 
 	oneOfSeveral bool // whether a selector chooses it with other disks
-	refused      bool // whether it cannot get its partition table, or is among more disks than a count allows
 
 	devices []*device // itself and its partitions, once its table is planned
 }
@@ -114,7 +115,6 @@ func (p *planner) match(setting, text string) (disks []*disk, missing, err error
 	}
 	for _, d := range disks {
 		d.oneOfSeveral = d.oneOfSeveral || len(disks) > 1
-		d.refused = d.refused || selector.Count > 0 && len(disks) > selector.Count
 	}
 	wrongCount := fmt.Errorf("%s: %s must match %d disks and matches %d; check the disks, or correct the selector",
 		setting, text, selector.Count, len(disks))
@@ -206,7 +206,12 @@ func (p *planner) assignMembers(r fleet.RAID) error {
 
 // empties reports whether the layout allows an array to be made anew at any boot.
 func (p *planner) empties(r fleet.RAID) bool {
-	return isSet(r.Wipe) && slices.ContainsFunc(p.layout.Filesystems, func(f fleet.Filesystem) bool {
+	return isSet(r.Wipe) && p.formats(r)
+}
+
+// formats reports whether each boot formats an array.
+func (p *planner) formats(r fleet.RAID) bool {
+	return slices.ContainsFunc(p.layout.Filesystems, func(f fleet.Filesystem) bool {
 		return f.Device == r.Device() && wipes(f)
 	})
 }

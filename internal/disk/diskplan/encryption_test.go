@@ -49,7 +49,7 @@ func TestEncryptionErasesOnlyItsOwnSpace(t *testing.T) {
 
 func TestEachVolumeOfEncryptedSpaceGetsItsDevice(t *testing.T) {
 	l := layout(t, scratch+swap+encrypt)
-	plan, err := New(l, two(scratch+swap).machine(t).inventory(), image)
+	plan, err := newReleased(l, two(scratch+swap).machine(t).inventory(), image)
 	var got []string
 	for _, v := range plan.Volumes {
 		got = append(got, fmt.Sprint(v.Encrypted, " ", v.Make))
@@ -67,7 +67,7 @@ func TestSwitchingEncryptionOffNeedsNoWipeSetting(t *testing.T) {
 		UUID:    found.Disks[0].Partitions[0].Content.UUID,
 		Content: fleet.DiskContent{Type: fleet.ContentEncrypted, InUse: "/scratch"},
 	}}
-	plan, err := New(layout(t, scratch), found, image)
+	plan, err := newReleased(layout(t, scratch), found, image)
 	erases := func(s Step) bool { return s.Destroys && strings.HasSuffix(s.Text, "which erases encrypted data") }
 	if err != nil || !slices.ContainsFunc(plan.Steps, erases) {
 		t.Errorf("got %+v, %v; want a step that erases the encrypted data", plan.Steps, err)

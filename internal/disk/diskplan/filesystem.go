@@ -37,22 +37,27 @@ func (p *planner) planFilesystems() error {
 
 // LocalFilesystems returns the filesystems of a layout that are on its arrays or on local disks, also if it is refused.
 func LocalFilesystems(l fleet.DiskLayout, found fleet.DiskInventory) []fleet.Filesystem {
-	var local []*device
-	for _, d := range found.Disks {
-		if d.Remote != "" {
-			continue
-		}
-		on := &disk{FoundDisk: d}
-		local = append(local, &device{disk: on, content: d.Content})
-		for _, p := range d.Partitions {
-			local = append(local, on.partition(p))
-		}
-	}
+	local := localDevices(found)
 	return slices.DeleteFunc(slices.Clone(l.Filesystems), func(f fleet.Filesystem) bool {
 		return f.Device != fleet.ByPartLabel+fleet.SwapLabel &&
 			!slices.ContainsFunc(l.RAID, func(r fleet.RAID) bool { return r.Device() == f.Device }) &&
 			!slices.ContainsFunc(local, func(v *device) bool { return v.hasPath(f.Device) })
 	})
+}
+
+// localDevices returns the local disks and their partitions, as they were found.
+func localDevices(found fleet.DiskInventory) (local []*device) {
+	for _, d := range found.Disks {
+		if d.Remote != "" {
+			continue
+		}
+		on := &disk{FoundDisk: d, identity: identityOf(d)}
+		local = append(local, &device{disk: on, content: d.Content})
+		for _, p := range d.Partitions {
+			local = append(local, on.partition(p))
+		}
+	}
+	return local
 }
 
 func namesContent(f fleet.Filesystem) bool {
@@ -101,6 +106,9 @@ func (p *planner) planFilesystem(f fleet.Filesystem) error {
 	volume.Encrypted = encryption.Device(p.layout, f)
 	if err := p.planFormat(&volume, v); err != nil {
 		return err
+	}
+	if wipes(f) {
+		p.emptied = append(p.emptied, v.Path)
 	}
 	switch {
 	case !IsMounted(f):

@@ -18,6 +18,8 @@ type machine struct {
 	arrays map[string]fleet.DiskContent // what each holds, by its UUID
 	made   int                          // identifiers
 
+	released []string // by a person
+
 	afterWrite func(*machine)
 }
 
@@ -27,6 +29,7 @@ func newMachine(disks ...fleet.FoundDisk) *machine {
 
 func (m *machine) clone() *machine {
 	c := &machine{disks: slices.Clone(m.disks), arrays: map[string]fleet.DiskContent{}, made: m.made}
+	c.released = slices.Clone(m.released)
 	for at := range c.disks {
 		c.disks[at].Partitions = slices.Clone(c.disks[at].Partitions)
 	}
@@ -82,6 +85,14 @@ func (m *machine) newID() string {
 	return fmt.Sprint(fleet.OwnGUIDPrefix, m.made)
 }
 
+// newUUID returns the UUID of a filesystem or an array.
+func (m *machine) newUUID(disposable bool) string {
+	if disposable {
+		return m.newID()
+	}
+	return "kept-" + m.newID()
+}
+
 func (m *machine) wrote() {
 	if m.afterWrite != nil {
 		m.afterWrite(m)
@@ -117,8 +128,8 @@ func (m *machine) mark(d Device, attributes uint64) {
 	for _, mark := range d.Marks {
 		all := m.disk(mark.Disk.Name).Partitions
 		p := &all[slices.IndexFunc(all, func(p fleet.FoundPartition) bool { return p.Number == mark.Partition })]
-		if p.Attributes != attributes {
-			p.Attributes = attributes
+		if p.Attributes&Unfinished != attributes {
+			p.Attributes ^= Unfinished
 			m.wrote()
 		}
 	}
@@ -130,6 +141,12 @@ func (m *machine) writeTable(t Table) {
 		m.fill("/dev/"+d.Name, fleet.DiskContent{})
 	}
 	if !t.Write {
+		for at, p := range t.Partitions {
+			if d.IsOurs() && d.Partitions[at].Attributes != p.Attributes {
+				d.Partitions[at].Attributes = p.Attributes
+				m.wrote()
+			}
+		}
 		return
 	}
 	table := fleet.DiskContent{Type: fleet.ContentGPT, UUID: cmp.Or(t.GUID, m.newID())}
@@ -150,8 +167,26 @@ func (m *machine) writeTable(t Table) {
 	m.wrote()
 }
 
+// newReleased is New after a person has released all that the layout erases.
+func newReleased(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error) {
+	plan, _ := New(l, found, o)
+	for _, d := range plan.Unreleased() {
+		o.Released = append(o.Released, d.ID)
+	}
+	return New(l, found, o)
+}
+
+// release releases all that a layout erases.
+func (m *machine) release(l fleet.DiskLayout, o Options) {
+	plan, _ := New(l, m.inventory(), o)
+	for _, d := range plan.Unreleased() {
+		m.released = append(m.released, d.ID)
+	}
+}
+
 // boot plans a layout and carries the plan out.
 func (m *machine) boot(l fleet.DiskLayout, o Options) (Plan, error) {
+	o.Released = m.released
 	plan, err := New(l, m.inventory(), o)
 	for _, t := range plan.Tables {
 		m.writeTable(t)
@@ -162,7 +197,7 @@ func (m *machine) boot(l fleet.DiskLayout, o Options) (Plan, error) {
 		fresh := a.Add
 		if a.Create {
 			m.mark(a.Device, Unfinished)
-			c = fleet.DiskContent{Type: fleet.ContentRAID, Label: a.Name, UUID: m.newID()}
+			c = fleet.DiskContent{Type: fleet.ContentRAID, Label: a.Name, UUID: m.newUUID(a.Disposable)}
 			c.Level, c.Members, fresh = a.Level, len(a.Members), a.Members
 		}
 		for _, content := range []fleet.DiskContent{{}, c} {
@@ -191,7 +226,8 @@ func (m *machine) format(v Volume, array string) {
 	if !isSet(f.Wipe) {
 		m.mark(v.Device, Unfinished)
 	}
-	stages := []fleet.DiskContent{{}, {Type: fleet.ContentUnknown}, {Type: f.Format, Label: f.Label, UUID: m.newID()}}
+	made := fleet.DiskContent{Type: f.Format, Label: f.Label, UUID: m.newUUID(wipes(f))}
+	stages := []fleet.DiskContent{{}, {Type: fleet.ContentUnknown}, made}
 	switch {
 	case f.Format == formatNone:
 		stages = stages[:1]
@@ -222,7 +258,8 @@ func (m *machine) String() string {
 		var all []string
 		for _, p := range d.Partitions {
 			text := fmt.Sprintf("%d %s %s %s", p.Number, p.Label, phrase.BinarySize(p.Size), holds(p.Content))
-			all = append(all, strings.TrimSpace(text)+map[uint64]string{Unfinished: " unfinished"}[p.Attributes])
+			mark := map[uint64]string{Unfinished: " unfinished"}[p.Attributes&Unfinished]
+			all = append(all, strings.TrimSpace(text)+mark)
 		}
 		disks = append(disks, d.Serial+": "+cmp.Or(strings.Join(all, ", "), holds(d.Content), "blank"))
 	}

@@ -2,9 +2,9 @@
 // configuration declares with what the disks hold. It is pure. The agent plans at boot, and controllers plan with the
 // inventory of a running node to show what its next boot will do.
 //
-// What matches the layout is kept, whoever made it. Data is destroyed only where a wipe setting covers it, and a
-// layout that cannot be had is refused as a whole. The partitions for swap, the image cache and the writable layer hold
-// no data.
+// What matches the layout is kept, whoever made it. Data is destroyed only where a wipe setting covers it and
+// release.go allows it. A layout that cannot be had is refused as a whole. The partitions for swap, the image cache and
+// the writable layer hold no data.
 package diskplan
 
 import (
@@ -21,6 +21,9 @@ import (
 // Options are what a plan depends on besides layout and disks.
 type Options struct {
 	ImageSize int64 // the bytes that the cache must hold; 0 if that is not known
+
+	Released    []string // the ids of the Data that wipe settings may erase, although it is not marked for that
+	OwnReleased bool     // whether that includes all partitions that Samara has made
 }
 
 // A Plan is what a boot does with the disks. The zero value leaves them alone.
@@ -36,6 +39,9 @@ type Plan struct {
 	NoCache string `json:"no_cache,omitempty"`
 
 	Warnings []string `json:"-"` // what is probably a mistake, and refuses nothing
+
+	// Erased is the data that the layout needs erased. A plan that is refused for want of a release has nothing else.
+	Erased []Data `json:"-"`
 
 	// The same work as in Steps, for package disksetup.
 	Tables  []Table           `json:"-"`
@@ -109,6 +115,7 @@ type Array struct {
 	Device
 	Name, Level string
 	Create      bool     // whether it is made anew, and not assembled
+	Disposable  bool     // whether each boot formats it
 	Members     []string // paths
 	Add         []string // paths of the devices that replace missing members of a mirror
 }
@@ -133,13 +140,20 @@ func New(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error)
 	if !l.UsesDisks() {
 		return Plan{}, nil
 	}
-	plan, err := planSparing(l, found, o, false)
+	whole, err := newPlanner(l, found, o).run()
 	if err == nil || l.Root != fleet.RootDisk {
-		return plan, err
+		return whole, err
 	}
-	plan, restErr := planSparing(withoutCache(l), found, o, true)
+	rest := newPlanner(withoutCache(l), found, o)
+	rest.keepsCache = true
+	plan, restErr := rest.run()
+	for _, d := range whole.Erased {
+		if !slices.Contains(plan.Erased, d) {
+			plan.Erased = append(plan.Erased, d)
+		}
+	}
 	if restErr != nil {
-		return Plan{}, restErr
+		return plan, restErr
 	}
 	takesRoom := func(t Table) bool { return t.Write && mayHoldCache(l, t.Disk) }
 	if (errors.Is(err, errTooSmall) || errors.Is(err, errNoRoom)) && slices.ContainsFunc(plan.Tables, takesRoom) {
@@ -182,6 +196,8 @@ type planner struct {
 	lost   []device           // whose data is erased or removed, as they were found
 	plan   Plan
 
+	emptied []string // the paths of the devices that each boot formats, or of the members of such arrays
+
 	// missing is the first declared disk that is absent or has failed, or swap that finds no disk. That refuses the
 	// layout, unless a degraded mirror explains it: the mirror is mounted then, and keeps the node from being ready.
 	missing  error
@@ -192,10 +208,11 @@ func newPlanner(l fleet.DiskLayout, found fleet.DiskInventory, o Options) *plann
 	p := &planner{layout: l, options: o, running: found.Arrays, arrays: map[string]*device{}}
 	p.plan.Links = map[string]string{}
 	for _, d := range found.Disks {
+		identity := identityOf(d)
 		if !wipeorder.IsNamedByWWID(found, d) {
 			d.WWID = "" // so that advice names it by its serial number
 		}
-		p.disks = append(p.disks, &disk{FoundDisk: withoutOwnUse(d, l, found.Arrays)})
+		p.disks = append(p.disks, &disk{FoundDisk: withoutOwnUse(d, l, found.Arrays), identity: identity})
 	}
 	slices.SortFunc(p.disks, func(a, b *disk) int {
 		return cmp.Or(cmp.Compare(a.Serial, b.Serial), cmp.Compare(a.BusPath, b.BusPath), slices.Compare(a.IDs, b.IDs),
@@ -236,6 +253,10 @@ func (p *planner) run() (Plan, error) {
 	if p.missing != nil && !p.degraded {
 		return Plan{}, p.missing
 	}
+	if err := p.checkReleased(); err != nil {
+		return Plan{Erased: p.plan.Erased}, err
+	}
+	p.markDisposable()
 	return p.plan, nil
 }
 
@@ -286,6 +307,9 @@ func (p *planner) step(v *device, action Action, destroys bool, format string, a
 	s := Step{Device: v.Path, Action: action, Destroys: destroys, Text: fmt.Sprintf(format, args...)}
 	if v.disk != nil {
 		s.Serial = v.disk.Serial
+		if destroys {
+			p.erase(v)
+		}
 		if destroys && action != Format {
 			p.lose(*v)
 		}

@@ -232,6 +232,7 @@ func TestPlanGivesTheDeclaredDisks(t *testing.T) {
 	for name, c := range acceptedLayouts() {
 		t.Run(name, func(t *testing.T) {
 			m, l := c.given.machine(t), layout(t, c.settings)
+			m.release(l, image)
 			plan, err := m.boot(l, image)
 			if err != nil || m.String() != c.want {
 				t.Fatalf("got  %s, %v\nwant %s", m, err, c.want)
@@ -260,7 +261,9 @@ func renamed(m *machine) *machine {
 func TestSecondBootWritesOnlyWhatIsWipedAtEachBoot(t *testing.T) {
 	for name, c := range acceptedLayouts() {
 		m, l := c.given.machine(t), layout(t, c.settings)
+		m.release(l, image)
 		_, _ = m.boot(l, image)
+		m.released = nil
 		plan, err := renamed(m).boot(l, image)
 		writes := func(s Step) bool {
 			isWiped := s.Text == "format it as swap" || slices.ContainsFunc(l.Filesystems, wipes)
@@ -276,6 +279,7 @@ func TestSecondBootWritesOnlyWhatIsWipedAtEachBoot(t *testing.T) {
 func TestBootAfterAResetAtAnyWriteIsRight(t *testing.T) {
 	for name, c := range acceptedLayouts() {
 		m, l := c.given.machine(t), layout(t, c.settings)
+		m.release(l, image)
 		m.afterWrite = func(interrupted *machine) {
 			next := renamed(interrupted)
 			if _, err := next.boot(l, image); err != nil || next.String() != c.want {
@@ -401,7 +405,7 @@ func TestRunningNodeShowsWhatItKeeps(t *testing.T) {
 	partitions := found.Disks[0].Partitions
 	partitions[0].Content.InUse, partitions[1].Content.InUse = "md127", "swap"
 	found.Arrays = []fleet.FoundArray{{UUID: partitions[0].Content.UUID, Content: fleet.DiskContent{Type: "xfs"}}}
-	plan, err := New(layout(t, scratch+swap), found, image)
+	plan, err := newReleased(layout(t, scratch+swap), found, image)
 	want := []Step{
 		{"/dev/nvme0n1p1", "S0", Keep, false, "keep partition scratch (1008 GiB)"},
 		{"/dev/nvme0n1p2", "S0", Keep, false, "keep partition samara-swap (16 GiB)"},
@@ -474,7 +478,7 @@ func TestWarnings(t *testing.T) {
 		onS0(small, `,"wipe_table":true`) + "," + dataFS: "needs 300 MiB",
 		fullS0 + dataFS:                                  "",
 	} {
-		plan, err := New(layout(t, settings), after(scratch).machine(t).inventory(), image)
+		plan, err := newReleased(layout(t, settings), after(scratch).machine(t).inventory(), image)
 		got := strings.Join(plan.Warnings, "\n")
 		if err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, %v; want %q", settings, got, err, want)

@@ -40,7 +40,7 @@ func (p *planner) planArray(r fleet.RAID) error {
 	}
 	array := &device{Device: Device{Path: r.Device()}}
 	p.arrays[array.Path] = array
-	a := Array{Name: r.Name, Level: levelOf(r)}
+	a := Array{Name: r.Name, Level: levelOf(r), Disposable: p.formats(r)}
 	// A mirror runs with any of its members. A RAID 0 needs them all, and takes in more only by being made anew.
 	a.Create = len(have) == 0 ||
 		a.Level == fleet.RAID0 && (len(have) < have[0].entryContent().Members || len(others) > 0 && p.empties(r))
@@ -48,6 +48,14 @@ func (p *planner) planArray(r fleet.RAID) error {
 		have, err = members, p.createArray(r, array, members)
 	} else {
 		a.Add, err = p.keepArray(r, array, have, others)
+	}
+	for _, v := range members {
+		if a.Disposable {
+			p.emptied = append(p.emptied, v.Path)
+		}
+		if a.Disposable && !a.Create && slices.Contains(have, v) { // whatever it holds, since a boot does not see that
+			p.erase(v)
+		}
 	}
 	for _, v := range have {
 		a.Members, array.Marks = append(a.Members, v.Path), append(array.Marks, v.Marks...)
@@ -116,7 +124,7 @@ func (p *planner) checkNoDiskLost(r fleet.RAID, members []*device) error {
 			}
 			present := len(members)
 			for _, d := range p.disks {
-				if d.isUsable() && !d.isPassedOver() &&
+				if d.isUsable() &&
 					!slices.ContainsFunc(members, func(v *device) bool { return v.disk == d }) &&
 					slices.ContainsFunc(d.contents(), func(c fleet.DiskContent) bool { return c.UUID == had.UUID }) {
 					present++

@@ -15,7 +15,7 @@ import (
 // stepsOf returns the steps of a plan, with ! before those that destroy data, or else its refusal.
 func stepsOf(t *testing.T, g given, settings string) string {
 	t.Helper()
-	plan, err := New(layout(t, settings), g.machine(t).inventory(), image)
+	plan, err := newReleased(layout(t, settings), g.machine(t).inventory(), image)
 	if err != nil {
 		return err.Error()
 	}
@@ -280,7 +280,7 @@ func TestWhereNewPartitionsGo(t *testing.T) {
 		`{"label":"a",` + large + `},{"label":"b",` + large +
 			`}`: "GiB); change the sizes",
 	} {
-		plan, err := New(layout(t, onS0(partitions, "")), after("").machine(t).inventory(), image)
+		plan, err := newReleased(layout(t, onS0(partitions, "")), after("").machine(t).inventory(), image)
 		var all []string
 		for _, table := range plan.Tables {
 			for _, p := range table.Partitions {
@@ -294,7 +294,7 @@ func TestWhereNewPartitionsGo(t *testing.T) {
 }
 
 func TestSharesGoToTheEndOfTheDiskAndLeaveRoomForAMember(t *testing.T) {
-	plan, err := New(layout(t, scratch+root+`,"swap":"1GiB"`), after("").machine(t).inventory(), image)
+	plan, err := newReleased(layout(t, scratch+root+`,"swap":"1GiB"`), after("").machine(t).inventory(), image)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +332,7 @@ func TestTableBecomesOursOnlyWhenNothingOfAnotherOwnerIsLeft(t *testing.T) {
 	for settings, want := range map[string]string{
 		onS0(data, `,"wipe_table":true`): "theirs", onS0(more, ""): "theirs", onS0(more, `,"wipe_table":true`): "",
 	} {
-		plan, err := New(layout(t, settings), with(foreign(nvme(0), xfs)).machine(t).inventory(), image)
+		plan, err := newReleased(layout(t, settings), with(foreign(nvme(0), xfs)).machine(t).inventory(), image)
 		if err != nil || len(plan.Tables) != 1 || plan.Tables[0].GUID != want {
 			t.Errorf("%s: got %+v, %v, want a table with the GUID %q", settings, plan.Tables, err, want)
 		}
@@ -345,8 +345,8 @@ func TestVolumesKeepTheirPathsAndAreMountedFromTheTop(t *testing.T) {
 		`{"device":"/dev/nvme0n1p1","format":"xfs","path":"/c"},`+
 		`{"device":"`+byLabel+`data","format":"xfs","wipe":true,"path":"/a/b"},`+
 		`{"device":"`+byUUID+`u2","format":"xfs","wipe":true,"path":"/a"}]`)
-	plan, err := New(l, fleet.DiskInventory{Disks: disks{nvme(0), holding(nvme(1), xfs), holding(nvme(2), other)}},
-		image)
+	plan, err := newReleased(l,
+		fleet.DiskInventory{Disks: disks{nvme(0), holding(nvme(1), xfs), holding(nvme(2), other)}}, image)
 	var got []string
 	for _, v := range plan.Volumes {
 		got = append(got, fmt.Sprint(v.Filesystem.Path, ":", v.Filesystem.Label, v.Filesystem.UUID, ":", len(v.Marks)))
@@ -402,14 +402,14 @@ func TestWhereTheCacheGoesAndWhenTheRootFallsBack(t *testing.T) {
 			"too small"},
 		"too few disks beside scratch": {two(""), scratch + `,"cache":"nvme,count=3"` + root, "must match 3 disks"},
 	} {
-		plan, err := New(layout(t, c.settings), c.given.machine(t).inventory(), image)
+		plan, err := newReleased(layout(t, c.settings), c.given.machine(t).inventory(), image)
 		if got := path.Base(plan.Cache) + " " + path.Base(plan.Writable) + plan.NoCache; err != nil ||
 			!strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s, %v, want %s", name, got, err, c.want)
 		}
 	}
 	for spare, want := range map[int64]bool{128 << 10: true, 128<<10 - 1: false} {
-		plan, err := New(layout(t, cache), after("").machine(t).inventory(), Options{ImageSize: 100*gib - spare})
+		plan, err := newReleased(layout(t, cache), after("").machine(t).inventory(), Options{ImageSize: 100*gib - spare})
 		if err != nil || (plan.NoCache == "") != want {
 			t.Errorf("with %d bytes beside the image: got %q, %v", spare, plan.NoCache, err)
 		}
@@ -509,7 +509,7 @@ func TestOnlyPartitionsThatBecomeOursAreMarkedWhileTheyAreFormatted(t *testing.T
 		"theirs, in a table of ours":    {onS0(kept+`{"label":"new"}`, `,"wipe_table":true`), "1", 1},
 	} {
 		l := layout(t, c.disks+","+filesystem("/dev/nvme0n1p"+c.number, `,"format":"xfs","wipe":true`))
-		plan, err := New(l, fleet.DiskInventory{Disks: disks{foreign(nvme(0), xfs)}}, image)
+		plan, err := newReleased(l, fleet.DiskInventory{Disks: disks{foreign(nvme(0), xfs)}}, image)
 		if err != nil || len(plan.Volumes[0].Marks) != c.marks {
 			t.Errorf("%s: got %+v, %v, want %d marks", name, plan.Volumes, err, c.marks)
 		}

@@ -29,7 +29,6 @@ func (p *planner) planTables() error {
 			d.keepPartitions()
 		}
 		if err != nil {
-			d.refused = true
 			return err
 		}
 	}

@@ -109,6 +109,9 @@ func createArray(ctx context.Context, root string, a diskplan.Array) error {
 	// --run asks no questions, and --force allows a single member.
 	args := []string{"--create", a.Path, "--run", "--force", "--metadata=1.2", "--homehost=any", "--name=" + a.Name,
 		"--level=" + a.Level, "--raid-devices=" + strconv.Itoa(len(a.Members))}
+	if a.Disposable {
+		args = append(args, "--uuid="+newGUID())
+	}
 	if a.Level == fleet.RAID0 {
 		args = append(args, "--chunk=512")
 	} else { // no filesystem reads what it has not written, so the halves need not be made equal
@@ -194,6 +197,8 @@ func format(ctx context.Context, root string, v diskplan.Volume) error {
 		if err := setUnfinished(v.Device, true); err != nil {
 			return err
 		}
+	} else if takesUUID(f) {
+		f.UUID = newGUID() // which lets the next boot erase it
 	}
 	if err := eraseDevice(v.Path); err != nil {
 		return err
@@ -212,6 +217,13 @@ func format(ctx context.Context, root string, v diskplan.Volume) error {
 		return err
 	}
 	return setUnfinished(v.Device, false)
+}
+
+// takesUUID reports whether Samara can choose the UUID of a new filesystem.
+func takesUUID(f fleet.Filesystem) bool {
+	setsUUID := func(option string) bool { return strings.HasPrefix(option, "-U") || strings.Contains(option, "uuid") }
+	return f.UUID == "" && !slices.ContainsFunc(f.Options, setsUUID) &&
+		slices.Contains([]string{"xfs", "ext2", "ext3", "ext4", "btrfs", "swap"}, f.Format)
 }
 
 // formatArgs returns the options of mkfs for f. None discards: on large drives that takes minutes.

@@ -80,7 +80,13 @@ func writeTable(f gpt.Disk, t diskplan.Table) error {
 		if t.Erase || !d.IsOurs() {
 			return nil
 		}
-		return editTable(f, d, func(*fleet.FoundPartition) {})
+		return editTable(f, d, func(p *fleet.FoundPartition) {
+			for _, planned := range t.Partitions {
+				if planned.Number == p.Number {
+					p.Attributes = planned.Attributes
+				}
+			}
+		})
 	}
 	table := gpt.Table{GUID: cmp.Or(t.GUID, newGUID())}
 	// Some blank disks read as 0xff. Without a table, zeros on them would be taken for data after a reset.

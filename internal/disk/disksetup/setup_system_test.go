@@ -45,6 +45,7 @@ type node struct {
 	t          *testing.T
 	disk, root string
 	links      string // in place of /dev/disk
+	released   []string
 }
 
 func newNode(t *testing.T, sectorSize int) *node {
@@ -95,14 +96,32 @@ func (n *node) powerOff() {
 	}
 }
 
-// plan takes settings in JSON, with DISK for the path of the disk.
-func (n *node) plan(settings string) diskplan.Plan {
+// tryPlan takes settings in JSON, with DISK for the path of the disk.
+func (n *node) tryPlan(settings string) (diskplan.Plan, error) {
 	n.t.Helper()
 	var s fleet.Settings
 	must(n.t, json.Unmarshal([]byte(strings.ReplaceAll(settings, "DISK", n.disk)), &s))
 	found, err := blockdev.Scanner{Only: []string{path.Base(n.disk)}}.Scan(n.t.Context())
 	must(n.t, err)
-	plan, err := diskplan.New(s.DiskLayout(), found, diskplan.Options{})
+	return diskplan.New(s.DiskLayout(), found, diskplan.Options{Released: n.released})
+}
+
+// release releases the data that keeps the node from having some settings. There must be such data.
+func (n *node) release(settings string) {
+	n.t.Helper()
+	n.powerOff()
+	plan, err := n.tryPlan(settings)
+	if err == nil || len(plan.Unreleased()) == 0 {
+		n.t.Fatalf("got the steps %v and %v, want a refusal for want of a release", plan.Steps, err)
+	}
+	for _, d := range plan.Unreleased() {
+		n.released = append(n.released, d.ID)
+	}
+}
+
+func (n *node) plan(settings string) diskplan.Plan {
+	n.t.Helper()
+	plan, err := n.tryPlan(settings)
 	must(n.t, err)
 	links := map[string]string{}
 	for link, device := range plan.Links {
@@ -299,6 +318,9 @@ func TestTableOfAnotherProgramIsKeptUntilItDiffers(t *testing.T) {
 		label string
 		kept  bool
 	}{{"a", true}, {"b", false}} {
+		if !c.kept {
+			n.release(strings.ReplaceAll(theirs, "LABEL", c.label))
+		}
 		_, err := n.boot(strings.ReplaceAll(theirs, "LABEL", c.label))
 		must(t, err)
 		signature := run(t, "", "blkid", "--probe", n.disk+"p1")
@@ -306,9 +328,42 @@ func TestTableOfAnotherProgramIsKeptUntilItDiffers(t *testing.T) {
 			t.Errorf("partition %s: got %s in %s, want the old ones: %t", c.label, signature, n.checkTable(), c.kept)
 		}
 	}
-	_, err := n.boot(`{"filesystems": [{"device": "DISK", "format": "ext4", "path": "/data", "wipe": true}]}`)
+	const whole = `{"filesystems": [{"device": "DISK", "format": "ext4", "path": "/data", "wipe": true}]}`
+	n.release(whole)
+	_, err := n.boot(whole)
 	must(t, err)
 	if got := run(t, "", "wipefs", "--noheadings", "--output=TYPE", n.disk); got != "ext4" {
 		t.Errorf("the whole disk has the signatures %q, want ext4 alone", got)
+	}
+}
+
+func TestOnlyWhatWasMadeToBeEmptiedIsErasedWithoutARelease(t *testing.T) {
+	const partition = `"disks": [{"device": "DISK", "partitions": [{"label": "a"}]}],`
+	for name, c := range map[string]struct{ disks, device, format string }{
+		"a whole disk with xfs":  {"", "DISK", "xfs"},
+		"a whole disk with ext4": {"", "DISK", "ext4"},
+		"a partition":            {partition, "DISKp1", "ext4"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t, 512)
+			const text = `{%s "filesystems": [{"device": %q, "format": %q, "path": "/data", "wipe": %t}]}`
+			wiped := fmt.Sprintf(text, c.disks, c.device, c.format, true)
+			bootsEmpty := func() {
+				t.Helper()
+				_, err := n.boot(wiped)
+				must(t, err)
+				must(t, os.Mkdir(n.root+"/data/job", 0o700))
+				n.released = nil
+			}
+			_, err := n.boot(fmt.Sprintf(text, c.disks, c.device, c.format, false))
+			must(t, err)
+			n.release(wiped) // what was kept
+			bootsEmpty()
+			bootsEmpty()
+			n.powerOff()
+			run(t, "", "mkfs.ext4", "-q", "-F", strings.ReplaceAll(c.device, "DISK", n.disk))
+			n.release(wiped) // what somebody else has made since
+			bootsEmpty()
+		})
 	}
 }

@@ -2,9 +2,8 @@
 // what an agent does with it. Package wipestatus follows the order. Neither does I/O; package erase does.
 //
 // A disk is erased at most once for an order, although nodes boot without a quorum and from stale controllers. An
-// erased disk gets a partition table whose GUID names the order, and is not erased again while it has that. If the
-// next tenant replaces the table, the disk has another fingerprint than the confirmed one, and only a controller that
-// is sure of the order can have such a disk erased.
+// erased disk gets a partition table whose GUID names the order, and is not erased again while it has that. Any
+// other disk is erased only if the controller is sure that a quorum still has the order.
 package wipeorder
 
 import (
@@ -232,10 +231,9 @@ func NewPlan(o fleet.WipeOrder, found fleet.DiskInventory) Plan {
 			result.Failure = drives[at].obstacle()
 		case drives[at].IsErased(o.ID):
 			result.Method = MethodEarlier
-		case !o.Current && drives[at].Disk().Fingerprint != want.Fingerprint:
-			// The order may have been carried out long ago, so the other disks are left alone as well.
-			return Plan{Postponed: "disk " + want.Serial + " has changed since it was confirmed, " +
-				"and the controller was not sure that the order is current"}
+		case !o.Current:
+			return Plan{Postponed: "the controller has no quorum, or has the order from a backup, " +
+				"so the order may have been canceled or carried out"}
 		case drives[at].Disk().Size < want.Size:
 			result.Failure = cmp.Or(drives[at][0].Failure, "it is smaller than confirmed: a namespace may be missing")
 		default:

@@ -41,7 +41,13 @@ func Order(w fleet.Wipe, b fleet.Boot, current bool) *fleet.WipeOrder {
 	case w.Result != nil:
 		return &fleet.WipeOrder{ID: w.ID, Failure: w.Result.Failure()}
 	}
-	return &fleet.WipeOrder{ID: w.ID, Disks: w.Disks, Current: current && !w.Restored}
+	o := &fleet.WipeOrder{ID: w.ID, Disks: slices.Clone(w.Disks), Current: current && !w.Restored}
+	for at := range o.Disks {
+		if !o.Current { // an agent of 0.4.0 would erase a disk that still has this fingerprint
+			o.Disks[at].Fingerprint = ""
+		}
+	}
+	return o
 }
 
 // CurrentFor is how long a Confirmation holds.

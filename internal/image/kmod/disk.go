@@ -2,8 +2,6 @@ package kmod
 
 // DiskDrivers returns the drivers of local disks and of their buses, whether a kernel has them or not. Fibre Channel,
 // iSCSI and NVMe over fabrics are not among them: other machines may share those disks.
-//
-// A new driver lets wipe settings reach disks that they spared: also add it to needsLaterModule in package blockdev.
 func DiskDrivers() []string {
 	return []string{
 		"nvme", "vmd", "sd_mod",

@@ -265,8 +265,9 @@ func (e *Editor) noteBoot(n fleet.Node) {
 // noteDisks notes the fields of o by which a boot writes to disks. Warewulf applies them only with certain overlays.
 func (e *Editor) noteDisks(o fleet.Object) {
 	effects := map[string]string{
-		"disks":       "they are partitioned, whichever overlays the node has",
-		"filesystems": "they are made where they are missing; with wipe_filesystem they are erased at each boot",
+		"disks": "they are partitioned, whichever overlays the node has; other data needs samara disks release",
+		"filesystems": "they are made where they are missing; with wipe_filesystem they are erased at each boot, " +
+			"after samara disks release",
 	}
 	for path := range o.Values() {
 		if part, _, _ := strings.Cut(path, "."); effects[part] != "" {

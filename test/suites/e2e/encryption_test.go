@@ -117,7 +117,8 @@ func (s *encryptionScene) wantPlan(t *testing.T, command string, texts ...string
 
 func (s *encryptionScene) switchEncryptionOn(t *testing.T) {
 	t.Helper()
-	s.wantPlan(t, "node set n1 --encrypt-disks --dry-run", "DESTROYS DATA", "older plain text stays")
+	s.wantPlan(t, "node set n1 --encrypt-disks --dry-run", "erases data that is kept so far: /scratch",
+		"older plain text stays")
 	s.runPage(t, "how-to/disks.md#Encrypt scratch, swap and the writable layer")
 	if b := s.mustReboot(t, s.g); b.Disks.Root != fleet.RootDisk {
 		t.Fatalf("got %+v, want the root mode disk", b.Disks)
@@ -139,10 +140,11 @@ func (s *encryptionScene) wantEncrypted(t *testing.T, names ...string) {
 }
 
 func (s *encryptionScene) scratchIsPlainAgain(t *testing.T) {
-	s.wantPlan(t, "node set n1 --encrypt-disks=false", "DESTROYS DATA", "erases encrypted data", "in plain text")
+	s.wantPlan(t, "node set n1 --encrypt-disks=false", "in plain text")
 	s.mustReboot(t, s.g)
 	s.wantOutput(t, s.g, "ls -A /scratch; findmnt -no SOURCE,FSTYPE /scratch | tr -d 0-9", "/dev/md xfs")
-	s.mustRun(t, "node", "unset", s.g.Name, "--encrypt-disks")
+	s.waitDisks(t, s.g, "in use (/scratch)")
+	s.mustRun(t, "node", "unset", s.g.Name, "--encrypt-disks", "--erase-data")
 }
 
 func (s *encryptionScene) nothingFallsBackToPlainText(t *testing.T) {

@@ -69,6 +69,9 @@ func TestEveryDiskSetting(t *testing.T) {
 	}
 	s.mustRun(t, "apply", "-f", file, "--yes")
 	s.mustRun(t, "node", "set", g.Name, "--mac", g.MAC.String(), "--ip", g.ip.String(), "--image", g.image)
+	s.wantRefusal(t, g, "samara disks release n1")
+	s.waitDisks(t, g, "nobody has released")
+	s.mustRun(t, "disks", "release", g.Name, "--yes")
 	s.mustReboot(t, g)
 	s.in(t, g, "touch /mirror/file /data/file /scratch/file; sync")
 	s.mustReboot(t, g)

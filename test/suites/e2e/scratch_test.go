@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -41,7 +41,7 @@ func TestScratchFromTheFirstBootToAWipe(t *testing.T) {
 		stage{"a boot completes what a power cut has interrupted", s.partitioningIsResumed},
 		stage{"data outlasts a reboot", s.dataOutlastsAReboot},
 		stage{"a node with a missing disk is not ready", s.missingDiskIsRefused},
-		stage{"a wipe happens once, without a quorum", s.wipeHappensOnce},
+		stage{"a wipe happens once, and only with a quorum", s.wipeHappensOnce},
 	)
 	if contentOf(t, s.foreign) != foreign {
 		t.Error("the foreign disk has changed")
@@ -151,6 +151,16 @@ func (s *scratchScene) wipeHappensOnce(t *testing.T) {
 	for _, c := range others {
 		c.Kill()
 	}
+	time.Sleep(wipestatus.CurrentFor) // for which the last confirmation holds
+	s.wantRefusal(t, s.g, "wipe postponed")
+	for _, c := range others {
+		if err := c.Start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.cluster.WaitWhole(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	s.rotate()
 	s.mustReboot(t, s.g)
 	for _, d := range s.ours {
@@ -164,24 +174,35 @@ func (s *scratchScene) wipeHappensOnce(t *testing.T) {
 	}
 	s.in(t, s.g, "echo next tenant >/scratch/data; sync")
 
-	s.cutPower(t, s.g)
-	s.controller.Kill() // it has had no quorum, so its state still has the order
-	if err := s.controller.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.controller.WaitStatus(t.Context(), func(api.Status) bool { return true }); err != nil {
-		t.Fatal(err)
-	}
 	s.mustReboot(t, s.g)
 	s.wantOutput(t, s.g, "cat /scratch/data", "next tenant")
 
-	for _, c := range others {
-		if err := c.Start(); err != nil {
-			t.Fatal(err)
-		}
-	}
 	eventually(t, "each result is recorded", func(ctx context.Context) (bool, string) {
 		out, err := others[0].Run(ctx, "node", "wipe", s.g.Name, "--status")
 		return err == nil && strings.Contains(out, "wiped"), out
 	})
+}
+
+func TestForeignDiskIsErasedOnlyAfterItsRelease(t *testing.T) {
+	t.Parallel()
+	s, g := newScene(t, "release", 1), newGuest("n2", 12, lab.NoFirmware, quickStorage)
+	s.importStorage(t, quickStorage)
+	g.Drives = s.newDrives(t, 400, "S61")
+	onDrive(t, g.Drives[0], `mkfs.xfs -q -L results "$1"`)
+	s.mustRun(t, "profile", "add", "gpu", "--scratch", "nvme")
+	s.add(t, g, "--profile", "gpu")
+	s.runPage(t, "how-to/disks.md#Empty scratch at each boot")
+
+	s.wantRefusal(t, g, "samara disks release n2") // which compares the hash of the drive
+	eventually(t, "a problem names the command", func(context.Context) (bool, string) {
+		out, _ := s.controller.Command("status").CombinedOutput() // it may fail for a problem
+		return strings.Contains(strings.Join(strings.Fields(string(out)), " "), "samara disks release n2"), string(out)
+	})
+	s.waitDisks(t, g, `xfs "results"`)
+	s.runPage(t, "how-to/disks.md#Release disks that hold other data")
+	for range 2 {
+		s.mustReboot(t, g)
+		s.wantOutput(t, g, "findmnt -no FSTYPE /scratch; ls -A /scratch; touch /scratch/job; sync", "xfs")
+		s.mustRun(t, "disks", "release", g.Name, "--cancel")
+	}
 }
