@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path"
+	"slices"
 	"sync"
 	"time"
 
@@ -278,14 +279,21 @@ func (d *disks) mount(ctx context.Context) {
 	}
 }
 
-// encryptionFiles returns the files that the image needs for the encrypted devices of a layout. The rule comes before
-// those of the device mapper, whose numbers begin at 10.
-func encryptionFiles(l fleet.DiskLayout) []fleet.NodeFile {
-	if !l.Encrypt {
-		return nil
+// encryptionFiles returns the files that the image needs for the devices of a layout that may be encrypted. The first
+// rule comes before those of the device mapper, whose numbers begin at 10.
+func encryptionFiles(l fleet.DiskLayout) (files []fleet.NodeFile) {
+	add := func(name, rule string) {
+		text := "# Written by Samara for its encrypted devices.\n" + rule
+		files = append(files, fleet.NodeFile{Path: "/etc/udev/rules.d/" + name, Content: []byte(text), Mode: 0o644})
 	}
-	const text = "# Written by Samara for the setting encrypt_disks.\n" + dmcrypt.UdevRule
-	return []fleet.NodeFile{{Path: "/etc/udev/rules.d/05-samara-encryption.rules", Content: []byte(text), Mode: 0o644}}
+	hasSwap := slices.ContainsFunc(l.Filesystems, encryption.IsOwnSwap)
+	if l.Encrypt || hasSwap || l.Root == fleet.RootDisk {
+		add("05-samara-encryption.rules", dmcrypt.UdevRule)
+	}
+	if hasSwap && !l.Encrypt {
+		add("95-samara-swap.rules", encryption.SwapLinkRule)
+	}
+	return files
 }
 
 func (d *disks) maskDir() string { return path.Join(d.machine.root, disksetup.MaskDir) }

@@ -160,20 +160,22 @@ var writableFormats = [...]writableFormat{
 const formatTimeout = 5 * time.Minute
 
 // formatWritable formats the writable partition with a filesystem that the image can make and the kernel can mount.
-// The image's programs run in an overlay at root, over the layers of mountLayers.
-func (d *rootDisk) formatWritable(ctx context.Context, root string, encrypt bool) (err error) {
+// It encrypts the partition if the kernel can. The image's programs run in an overlay at root, over the layers of
+// mountLayers.
+func (d *rootDisk) formatWritable(ctx context.Context, root string, mustEncrypt bool) (err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, formatTimeout, fmt.Errorf("timeout after %s", formatTimeout))
 	defer cancel()
 	if err := mountOverlay(root, rwDir); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, host.UnmountAll(root)) }()
-	if encrypt && d.writable != encryption.Writable {
+	if d.writable != encryption.Writable {
 		m := dmcrypt.Mapping{Path: encryption.Writable, Backing: d.writable}
-		if err := disksetup.Encrypt(ctx, root, m); err != nil {
+		if err := disksetup.Encrypt(ctx, root, m); err == nil {
+			d.writable = m.Path
+		} else if mustEncrypt {
 			return err
 		}
-		d.writable = m.Path
 	}
 	var failures []string
 	for _, f := range writableFormats {

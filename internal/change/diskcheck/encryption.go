@@ -47,7 +47,7 @@ func encryptionSwitch(old, l fleet.DiskLayout) []string {
 	case !encryption.IsUsed(old) && encryption.IsUsed(l):
 		return []string{"encrypt_disks applies from the next boot on; " + diskplan.OlderPlainText}
 	case encryption.IsUsed(old) && !l.Encrypt:
-		return []string{"encrypt_disks is switched off, so the next boot writes to the disks in plain text"}
+		return []string{"encrypt_disks is switched off, so the next boot may write to the disks in plain text"}
 	}
 	return nil
 }

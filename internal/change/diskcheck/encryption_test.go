@@ -14,7 +14,7 @@ func TestChangesOfEncryptionAreWarnedOf(t *testing.T) {
 	const data = "filesystems./dev/sda.format=ext4 filesystems./dev/sda.path=/data"
 	for name, c := range map[string]struct{ before, after, warning string }{
 		"switched on":             {plain, on, "older plain text stays on the disk"},
-		"switched off":            {on, plain, "writes to the disks in plain text"},
+		"switched off":            {on, plain, "write to the disks in plain text"},
 		"a kernel without it":     {plain, on, "lacks the modules dm-crypt of kernel 6.12"},
 		"nothing to encrypt":      {"", "encrypt_disks=true", "encrypt_disks has no effect"},
 		"another filesystem":      {on, on + data, "the filesystem at /data stays plain text"},

@@ -11,7 +11,7 @@ import (
 // The encrypted devices, which lie on the array of scratch and on the partitions with these labels.
 const (
 	scratch  = "/dev/mapper/samara-scratch"
-	swap     = "/dev/mapper/" + fleet.SwapLabel
+	Swap     = "/dev/mapper/" + fleet.SwapLabel
 	Writable = "/dev/mapper/" + fleet.WritableLabel
 )
 
@@ -22,18 +22,31 @@ func Device(l fleet.DiskLayout, f fleet.Filesystem) string {
 		return ""
 	case f.Device == fleet.RAID{Name: fleet.ScratchRAID}.Device() && f.Format != "none":
 		return scratch
-	case f.Device == fleet.ByPartLabel+fleet.SwapLabel && f.Format == "swap":
-		return swap
+	case IsOwnSwap(f):
+		return Swap
 	}
 	return ""
 }
+
+// IsOwnSwap reports whether f is that of the setting swap. Even without encrypt_disks, an agent encrypts that if the
+// kernel can. The path of f then leads to the device Swap.
+func IsOwnSwap(f fleet.Filesystem) bool {
+	return f.Device == fleet.ByPartLabel+fleet.SwapLabel && f.Format == "swap"
+}
+
+// SwapLinkRule makes udev give the path of that swap to the device Swap, if there is one. It must come after the rules
+// for persistent names. The partition loses the path, or systemd might switch it on before udev has seen the other.
+const SwapLinkRule = `ACTION!="remove", SUBSYSTEM=="block", ENV{ID_PART_ENTRY_NAME}=="` + fleet.SwapLabel + `", ` +
+	`TEST=="` + Swap + `", SYMLINK:="disk/by-partlabel/` + fleet.SwapLabel + `-ciphertext"` + "\n" +
+	`ACTION!="remove", SUBSYSTEM=="block", ATTR{dm/name}=="` + fleet.SwapLabel + `", ` +
+	`SYMLINK+="disk/by-partlabel/` + fleet.SwapLabel + `"` + "\n"
 
 // OtherSwap returns the swap device that fstab names once the setting differs from that of l.
 func OtherSwap(l fleet.DiskLayout) string {
 	if l.Encrypt {
 		return fleet.ByPartLabel + fleet.SwapLabel
 	}
-	return swap
+	return Swap
 }
 
 // IsUsed reports whether a layout has a device to encrypt.

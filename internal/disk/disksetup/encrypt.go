@@ -2,10 +2,12 @@ package disksetup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/samara-hpc/samara/internal/config/encryption"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/dmcrypt"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
@@ -41,6 +43,32 @@ func encryptVolume(ctx context.Context, root string, v diskplan.Volume) (diskpla
 		return v, nil
 	}
 	return v, Encrypt(ctx, root, m)
+}
+
+// encryptOwnSwap returns v on an encrypted device, if it is Samara's own swap and the kernel can encrypt it. The links
+// to the partition then lead to that device, so that fstab does not depend on the kernel.
+func encryptOwnSwap(
+	ctx context.Context, root string, v diskplan.Volume, links map[string]string,
+) (diskplan.Volume, error) {
+	if !encryption.IsOwnSwap(v.Filesystem) || !v.Make || v.Encrypted != "" {
+		return v, nil
+	}
+	if _, isPlain := findActive(root, v.Path, v.Filesystem); isPlain { // from an agent that has died
+		return v, nil
+	}
+	on := v
+	on.Encrypted = encryption.Swap
+	on, err := encryptVolume(ctx, root, on)
+	if err != nil {
+		return v, nil // nobody has asked for encryption, so the node does without it
+	}
+	on.Encrypted = "" // fstab has the path of the link
+	for link, device := range links {
+		if device == v.Path {
+			err = errors.Join(err, makeLink(link, on.Path))
+		}
+	}
+	return on, err
 }
 
 // plainSwap returns the block devices to which the machine swaps in plain text. A file counts as part of its

@@ -25,7 +25,6 @@ func hideDeviceMapper(t *testing.T) {
 }
 
 func TestSwapThatCannotBeEncryptedStaysUnused(t *testing.T) {
-	hideDeviceMapper(t)
 	const swap = `"cache": "DISK", "swap": "16MiB", "disks": [{"device": "DISK", "partitions": [{"label": "data"}]}],
 		"filesystems": [{"device": "/dev/disk/by-partlabel/data", "format": "ext4", "path": "/data"}]`
 	n := newNode(t, 512)

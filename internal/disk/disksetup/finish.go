@@ -43,6 +43,9 @@ func Finish(ctx context.Context, plan diskplan.Plan, root string) (toMount []dis
 	for _, v := range plan.Volumes {
 		v, err := encryptVolume(ctx, root, v)
 		if err == nil {
+			v, err = encryptOwnSwap(ctx, root, v, plan.Links)
+		}
+		if err == nil {
 			err = setUpVolume(ctx, root, v)
 		}
 		if err != nil {

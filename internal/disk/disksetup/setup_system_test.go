@@ -52,6 +52,7 @@ func newNode(t *testing.T, sectorSize int) *node {
 	t.Helper()
 	file := path.Join(t.TempDir(), "disk")
 	must(t, errors.Join(os.WriteFile(file, nil, 0o600), os.Truncate(file, 512<<20)))
+	hideDeviceMapper(t) // a mapping has a name for the whole machine
 	n := &node{t: t, links: t.TempDir()}
 	n.disk = run(t, "", "losetup", "--find", "--show", "--partscan", "--sector-size", fmt.Sprint(sectorSize), file)
 	t.Cleanup(func() { run(t, "", "losetup", "--detach", n.disk) })

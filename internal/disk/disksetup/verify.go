@@ -58,6 +58,9 @@ func verify(l fleet.DiskLayout) error {
 			continue
 		}
 		f.Device = cmp.Or(encryption.Device(l, f), f.Device)
+		if _, err := os.Stat(encryption.Swap); err == nil && encryption.IsOwnSwap(f) {
+			f.Device = encryption.Swap
+		}
 		if fault := filesystemFault(f); fault != "" {
 			lacking = append(lacking, f.Device+" "+fault)
 		}

@@ -54,7 +54,7 @@ func TestEncryptedDisks(t *testing.T) {
 	t.Parallel()
 	s := newEncryptionScene(t, "crypt", false, "--root", "disk")
 	runStages(t,
-		stage{"without the setting, the drives have the markers", s.plainTextIsFound},
+		stage{"without the setting, only scratch is plain text", s.plainTextIsFound},
 		stage{"with the setting, they have none", func(t *testing.T) {
 			s.switchEncryptionOn(t)
 			s.wantEncrypted(t, "samara-rw", "samara-scratch", "samara-swap")
@@ -63,6 +63,13 @@ func TestEncryptedDisks(t *testing.T) {
 		}},
 		stage{"switching it off needs no wipe setting", s.scratchIsPlainAgain},
 		stage{"without dm-crypt, the node goes without the space", s.nothingFallsBackToPlainText},
+		stage{"without dm-crypt and the setting, it uses plain text", func(t *testing.T) {
+			s.mustRun(t, "node", "set", s.g.Name, "--encrypt-disks=false")
+			s.mustReboot(t, s.g)
+			if got := s.markersAfterPowerCut(t, "fallback"); !slices.Equal(got, []string{"root", "scratch", "swap"}) {
+				t.Errorf("got the markers of %v, want all three", got)
+			}
+		}},
 	)
 }
 
@@ -97,8 +104,9 @@ func (s *encryptionScene) markersAfterPowerCut(t *testing.T, word string) (found
 
 func (s *encryptionScene) plainTextIsFound(t *testing.T) {
 	s.mustReboot(t, s.g)
+	s.wantEncrypted(t, "samara-rw", "samara-swap")
 	s.waitDisks(t, s.g, "in use (/scratch)")
-	if got, want := s.markersAfterPowerCut(t, "plain"), []string{"root", "scratch", "swap"}; !slices.Equal(got, want) {
+	if got, want := s.markersAfterPowerCut(t, "plain"), []string{"scratch"}; !slices.Equal(got, want) {
 		t.Errorf("got the markers of %v, want those of %v", got, want)
 	}
 }
@@ -155,7 +163,7 @@ func (s *encryptionScene) nothingFallsBackToPlainText(t *testing.T) {
 		b.Disks.Root != fleet.RootOverlay || !strings.Contains(b.Disks.Fallback, reason) {
 		t.Errorf("got %+v and %q, want a node in RAM that is not ready, with the reason", b.Disks, b.Health.Failure)
 	}
-	// The boot before has left plain xfs and swap, which nothing may find now.
+	// The boot before has left a plain xfs, which nothing may find now.
 	s.wantOutput(t, s.g, `swapon --noheadings; grep -E '^/dev/(md|nvme|dm|mapper)' /proc/mounts; ls /dev/mapper
 		blkid -p -o value -s TYPE /dev/md/scratch /dev/disk/by-partlabel/samara-*; true`, "control")
 }
@@ -216,7 +224,26 @@ func TestEncryptedDisksOutlastASoftReboot(t *testing.T) {
 	s.wantEncrypted(t, "samara-rw", "samara-scratch", "samara-swap")
 }
 
-// TestEncryptedDisksOutlastALegacySoftReboot does so with systemd 252, which removes unused mappings in its shutdown,
+// TestSwapIsEncryptedByDefaultUnderSystemd has the path in fstab lead to the encrypted device, also in a soft reboot.
+func TestSwapIsEncryptedByDefaultUnderSystemd(t *testing.T) {
+	t.Parallel()
+	s, g := newScene(t, "cryptswap", 1), newGuest("n1", 11, lab.NoFirmware, storage)
+	s.importStorage(t, storage)
+	g.Drives = s.newDrives(t, 128, "E1")
+	s.add(t, g, "--cache", "nvme", "--swap", "64MiB", "--add-kernel-arg", "systemd.mask=systemd-binfmt.service")
+	const state = `systemctl is-system-running --wait; systemctl is-active 'dev-disk-by\x2dpartlabel-samara\x2dswap.swap'
+		lsblk -dno TYPE $(swapon --noheadings --show=NAME); lsblk -dno TYPE /dev/disk/by-partlabel/samara-swap`
+	s.mustReboot(t, g)
+	s.wantOutput(t, g, state, "running active crypt crypt")
+	s.mustRun(t, "image", "exec", storage, "--stage", "--", "touch", "/next")
+	s.startSoftRollout(t, g, 2)
+	if b := s.awaitVersion(t, g, s.vms[g.Name], 2); len(b.Faults) > 0 {
+		t.Errorf("got the faults %+v", b.Faults)
+	}
+	s.wantOutput(t, g, state, "running active crypt crypt")
+}
+
+// TestEncryptedDisksOutlastALegacySoftReboot has systemd 252, which removes unused mappings in its shutdown,
 // while SELinux enforces.
 func TestEncryptedDisksOutlastALegacySoftReboot(t *testing.T) {
 	t.Parallel()

@@ -122,6 +122,7 @@ func (s *scene) disksAreSetUp(t *testing.T, g guest) {
 
 	settings.Observe(t, n, "scratch", "serial="+strings.Replace(get("serials scratch"), "S1 S2", "S?", 1))
 	settings.Observe(t, n, "scratch_wipe", get("is [ ! -e /scratch/file ]"))
-	settings.Observe(t, n, "swap", get("swapon --noheadings --show=SIZE")+"iB")
+	// Its header takes a page, and its encryption 2 MiB.
+	settings.Observe(t, n, "swap", get("echo $((($(swapon --noheadings --bytes --show=SIZE) + 4096) / 1048576 + 2))MiB"))
 	s.wantOutput(t, g, "ls /mirror", "file lost+found")
 }

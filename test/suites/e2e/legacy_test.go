@@ -174,7 +174,7 @@ func TestLegacySoftRebootKeepsDisks(t *testing.T) {
 		systemctl is-active dev-md-scratch.device scratch.mount`
 	n.in(t, n.guest, "echo data >/scratch/file")
 	n.movesSoftly(t)
-	n.wantOutput(t, n.guest, state, "xfs 64M data active active")
+	n.wantOutput(t, n.guest, state, "xfs 62M data active active")
 	if b, _, err := n.controller.Boot(t.Context(), n.guest.Name); err != nil || b.Disks.Root != fleet.RootDisk {
 		t.Errorf("got %+v, %v; want the root mode disk", b.Disks, err)
 	}

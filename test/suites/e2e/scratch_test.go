@@ -113,7 +113,7 @@ func (s *scratchScene) countHeaders(t *testing.T) (count int) {
 func (s *scratchScene) wantScratch(t *testing.T) {
 	t.Helper()
 	s.wantOutput(t, s.g, `findmnt -no FSTYPE /scratch; stat -c %a /scratch; swapon --noheadings --show=SIZE
-		cd /sys/block/$(basename $(realpath /dev/md/scratch))/md; cat level raid_disks`, "xfs 1777 32M raid0 3")
+		cd /sys/block/$(basename $(realpath /dev/md/scratch))/md; cat level raid_disks`, "xfs 1777 30M raid0 3")
 }
 
 func (s *scratchScene) dataOutlastsAReboot(t *testing.T) {
