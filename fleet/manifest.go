@@ -67,6 +67,9 @@ type EnrollRequest struct {
 	// Encrypts means that the agent understands DiskLayout.Encrypt.
 	Encrypts bool `json:"encrypts,omitempty"`
 
+	// Releases means that the agent understands Manifest.Released.
+	Releases bool `json:"releases,omitempty"`
+
 	// Kernel is the one that runs, whose settings may have changed since it was loaded. Older agents leave it out.
 	Kernel *RunningKernel `json:"kernel,omitempty"`
 }
@@ -135,6 +138,10 @@ type Manifest struct {
 
 	Disks DiskLayout `json:"disks,omitzero"`
 	Wipe  *WipeOrder `json:"wipe,omitempty"` // whether or not Disks asks for anything
+
+	// Released has the ids of the data that the wipe settings of Disks may erase, as in DiskRelease. It is nil only
+	// from a controller of 0.4.0 or earlier.
+	Released []string `json:"released,omitzero"`
 
 	BMC *BMCOrder `json:"bmc,omitempty"` // nil if the node leaves its BMC as it is
 

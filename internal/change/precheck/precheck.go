@@ -168,8 +168,10 @@ func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (R
 	}
 	more, err := runTogether(ctx, change, checks...)
 	result.Warnings = append(warnings, more...)
-	result.Harms, err = harm.Split(err)
-	return result, err
+	if result.Harms, err = harm.Split(err); err != nil {
+		return result, err
+	}
+	return c.withReleases(ctx, result, change)
 }
 
 // prepare bounds the size of an edit, and completes it so that the name of no node moves to another address. It
@@ -179,6 +181,7 @@ func (c Checker) prepare(state fleet.State, e fleet.Entry) (_ fleet.Entry, warni
 	if !ok {
 		return e, nil, nil
 	}
+	edit.Releases = nil // only withReleases sets them
 	edit = difference.FollowRenames(state, edit, e.At)
 	if !c.Restores {
 		edit, _ = patch.DropIdleZeros(state, edit)
