@@ -81,10 +81,17 @@ func replaceHostKeys(r *reconcile.Root, files []fleet.NodeFile) (own []fleet.Nod
 	hasDefaultKey := slices.ContainsFunc(root.Glob(sshdKeys), root.Overlaid) && !sshKeyLimits.MatchString(settings)
 	hasDropbearKey := slices.ContainsFunc(root.Glob(dropbearKeys), root.Overlaid)
 	seen := map[string]bool{}
-	for _, name := range slices.Concat(named, root.Glob(sshdKeys), root.Glob(dropbearKeys)) {
+	names := slices.Concat(named, root.Glob(sshdKeys), root.Glob(dropbearKeys))
+	for _, public := range image.Glob(sshdKeys + ".pub") {
+		names = append(names, strings.TrimSuffix(public, ".pub"))
+	}
+	for _, name := range names {
 		at := root.Resolve(name)
 		old, _ := image.Read(at) // what cannot be read is no key
 		isSSHD := bytes.Contains(old, []byte("PRIVATE KEY-----"))
+		if public, err := image.Read(name + ".pub"); err == nil && len(old) == 0 { // the import has left the key out
+			old, isSSHD = public, true
+		}
 		if seen[at] || !isSSHD && !dropbearFormat.Match(old) {
 			continue
 		}
@@ -110,13 +117,16 @@ func replaceHostKeys(r *reconcile.Root, files []fleet.NodeFile) (own []fleet.Nod
 	return own, nil
 }
 
-// newSSHDKey returns a key of the type of old, or else of the type ed25519. It takes that of an overlay if there is
-// one, since clients know it after a reboot, too.
+// newSSHDKey returns a key of the type of old, which is private or public, or else of the type ed25519. It takes that
+// of an overlay if there is one, since clients know it after a reboot, too.
 func newSSHDKey(root reconcile.View, old []byte) (_ []byte, err error) {
 	kind := "ed25519"
 	if signer, err := ssh.ParsePrivateKey(old); err == nil {
+		old = ssh.MarshalAuthorizedKey(signer.PublicKey())
+	}
+	if public, _, _, _, err := ssh.ParseAuthorizedKey(old); err == nil {
 		kinds := map[string]string{"ssh-rsa": "rsa", "ecdsa": "ecdsa"}
-		algorithm, _, _ := strings.Cut(signer.PublicKey().Type(), "-sha2-")
+		algorithm, _, _ := strings.Cut(public.Type(), "-sha2-")
 		kind = cmp.Or(kinds[algorithm], kind)
 	}
 	if name := "/etc/ssh/ssh_host_" + kind + "_key"; root.Overlaid(name) {

@@ -81,6 +81,19 @@ func hostKeyCases(t *testing.T) map[string]hostKeyCase {
 			want:   files{ed25519Path: "new " + ed},
 			served: []string{ed},
 		},
+		"keys that the import has left out": {
+			image: files{
+				sshdConfig: "", rsaPath + ".pub": rsaPublic, ed25519Path + ".pub": edPublic,
+			},
+			want:   files{ed25519Path: "new " + ed, rsaPath: "new " + ssh.KeyAlgoRSA, rsaPath + ".pub": "absent"},
+			served: []string{ed, ssh.KeyAlgoRSA},
+		},
+		"a named key that the import has left out": {
+			image:   files{sshdConfig: "HostKey /srv/a", "/srv/a.pub": "", rsaPath + ".pub": rsaPublic},
+			overlay: ofNode,
+			want:    files{"/srv/a": "new " + ed, rsaPath: "absent"},
+			served:  []string{ed},
+		},
 		"a key of the site": {
 			image:   files{sshdConfig: "", rsaPath: rsaKey, rsaPath + ".pub": rsaPublic},
 			overlay: files{rsaPath: siteKey},
