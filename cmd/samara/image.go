@@ -169,6 +169,7 @@ them as a fixed version.`,
 		},
 	}
 	changeFlags(cmd, &o)
+	harmFlags(cmd, fleet.HarmEraseData)
 	return cmd
 }
 
@@ -184,7 +185,8 @@ The copy shares the files of the original on the controllers, so it takes no
 time and no space. Deleting one does not affect the other.
 
 If the image NAME exists, the copy becomes its next version and the current one,
-as after an import. With --stage the present version stays current.`,
+as after an import. With --stage the present version stays current. A copy is
+refused if it brings a recognised secret that the image NAME lacks.`,
 		Example: `  samara image copy debian gpu
   samara image copy testing:7 production --stage`,
 		Args: cobra.ExactArgs(2),
@@ -204,6 +206,7 @@ as after an import. With --stage the present version stays current.`,
 	}
 	cmd.Flags().BoolVar(&stage, "stage", false, "keep the present version current, so that no node boots the copy yet")
 	changeFlags(cmd, &o)
+	harmFlags(cmd, fleet.HarmEraseData, fleet.HarmExposeSecrets)
 	return cmd
 }
 

@@ -54,7 +54,9 @@ cannot read that. A new version keeps the compression of the latest one if all
 its kernels can read it. --compression overrides this.
 
 The new version becomes the current one: nodes without a fixed version boot it
-next. With --stage they keep the present one, until "samara image promote".`,
+next. With --stage they keep the present one, until "samara image promote".
+
+` + secretsHelp,
 		Example: `  samara image import /srv/rootfs/debian debian
   samara image import docker://ghcr.io/site/compute:9 compute
   samara image import debian.tar debian
@@ -94,6 +96,8 @@ next. With --stage they keep the present one, until "samara image promote".`,
 		"`method` for the image: zstd, gzip or xz (default the stored one, or the first that its kernels read)")
 	completeFlag(cmd, "compression", fixedWords(squashfs.Compressions()...))
 	cmd.Flags().BoolVar(&o.Stage, "stage", false, "keep the present version current, so that no node boots the new one yet")
+	harmFlags(cmd, fleet.HarmEraseData, fleet.HarmExposeSecrets)
+	removeSecretsFlag(cmd)
 	return cmd
 }
 
@@ -166,7 +170,7 @@ func (a *app) importImage(cmd *cobra.Command, from, image, message string, o api
 			"to leave these files out, remove them from the source and import again", phrase.List(lines, 5))})
 	}
 	o.Name = name
-	return a.importTree(cmd, tree, image, message, o, progress)
+	return a.importTree(cmd, tree, nil, image, message, o, progress)
 }
 
 // usualExcludes matches the lines of Warewulf's own images, and what nodes need or never get.
@@ -184,8 +188,10 @@ func warewulfExcludes(tree *rootfs.Tree) (patterns []string) {
 	return patterns
 }
 
-// importTree adds a version of an image.
-func (a *app) importTree(cmd *cobra.Command, tree *rootfs.Tree, image, message string, o api.ImageSource, progress *progressBar) (v fleet.ImageVersion, err error) {
+// importTree adds a version of an image. base is the version that the tree is an edit of, or nil.
+func (a *app) importTree(
+	cmd *cobra.Command, tree, base *rootfs.Tree, image, message string, o api.ImageSource, progress *progressBar,
+) (v fleet.ImageVersion, err error) {
 	changes, err := tree.FlattenOSTree()
 	if err != nil {
 		return v, err
@@ -196,17 +202,34 @@ func (a *app) importTree(cmd *cobra.Command, tree *rootfs.Tree, image, message s
 	if err := tree.CheckBoot(func(name string) ([]byte, error) { return tree.Read(name, 64<<10) }); err != nil {
 		return v, err
 	}
+	if err := removeSecrets(tree, removesSecrets(cmd), progress); err != nil {
+		return v, err
+	}
 	bytes, warning := tree.Size()
 	if warning != "" {
 		progress.update(api.Progress{Warning: warning})
 	}
 	o.Size, o.WriteTar = bytes, tree.WriteTar
-	err = a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		v, err = c.ImportImage(ctx, image, o, message, progress.update)
-		return err
+	err = a.withSecretsPrompt(tree, progress, func() error {
+		defer progress.close()
+		if err := a.foreseeSecrets(cmd.Context(), image, tree, base); err != nil {
+			return err
+		}
+		return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			v, err = c.ImportImage(ctx, image, o, message, progress.update)
+			if hasHarm(err, fleet.HarmDropChanges) {
+				return stagedError(err.Error())
+			}
+			return err
+		})
 	})
 	return v, err
 }
+
+// A stagedError says that an edit lacks other changes. It is stored, so there is no request to repeat.
+type stagedError string
+
+func (e stagedError) Error() string { return string(e) }
 
 // cacheDir returns the directory for downloaded layers and unpacked files, and creates it.
 func cacheDir() (string, error) {

@@ -39,12 +39,20 @@ servers and host names of this machine. These, /tmp and package caches are not
 part of the new version. Services are not started. uname -r reports the kernel of
 this machine: name that of the image to dkms and similar tools.
 
+If another version is added or promoted meanwhile, or if you name a version that
+is older than the current one, the result would drop changes. Then it is only
+staged, and the command fails.
+
+` + secretsHelp + `
+
 Run it as root. The image and its changes take space in ~/.cache/samara until
 the command ends; XDG_CACHE_HOME selects another directory.`
 	cmd.ValidArgsFunction = a.completeArgs(1, imageVersions)
 	messageFlag(cmd, &s.message)
 	cmd.Flags().StringArrayVarP(&s.binds, "bind", "b", nil, "show a file or directory of this machine in the image: `SOURCE[:TARGET[:ro]]` (repeatable)")
 	cmd.Flags().BoolVar(&s.stage, "stage", false, "keep the present version current, so that no node boots the new one yet")
+	harmFlags(cmd, fleet.HarmEraseData, fleet.HarmExposeSecrets, fleet.HarmDropChanges)
+	removeSecretsFlag(cmd)
 	return cmd
 }
 
@@ -142,6 +150,8 @@ func (a *app) changeImage(cmd *cobra.Command, arg string, o imageSession, comman
 		}
 	}
 	from, shell := api.ImageSource{Name: ref.String() + " changed in a shell", Firmware: base.Firmware, Stage: o.stage}, command == nil
+	current, _ := image.CurrentFor(base.Arch)
+	from.Edit.Base, from.Edit.Current, from.Edit.Latest = base.Number, current.Number, image.Next-1
 	from.Keep = session.Compression
 	if session.Compression != squashfs.Zstd { // for controllers of earlier releases, which ignore Keep
 		from.Compression = session.Compression
@@ -168,6 +178,11 @@ func (a *app) changeImage(cmd *cobra.Command, arg string, o imageSession, comman
 		return err
 	}
 	defer after.Close()
+	if removesSecrets(cmd) { // that alone is a change
+		if err := removeSecrets(after, true, a.newProgressBar(cmd)); err != nil {
+			return err
+		}
+	}
 	if !printChanges(cmd, ref, session, before, after) {
 		return nil
 	}
@@ -175,12 +190,9 @@ func (a *app) changeImage(cmd *cobra.Command, arg string, o imageSession, comman
 	if err := a.confirm(cmd, status == 0 || !interactive, "import the changes, although the shell ended with an error"); err != nil {
 		return err
 	}
-	v, err := a.importChanges(cmd, after, ref, o.message, from, interactive)
+	v, err := a.importChanges(cmd, after, before, ref, o.message, from, interactive)
 	if err != nil {
 		return err
-	}
-	if latest := image.Versions[len(image.Versions)-1].Number; v.Number > latest+1 {
-		cmd.Printf("warning: %s:%d was added in the meantime, and %s:%d lacks its changes\n", ref.Name, v.Number-1, ref.Name, v.Number)
 	}
 	return a.printImported(cmd, ref.Name, v)
 }
@@ -235,13 +247,16 @@ func runInImage(cmd *cobra.Command, s *chroot.Session, ref fleet.ImageRef, comma
 }
 
 // importChanges imports a changed image. If that fails, an interactive user can try again, since the work of an hour may be at stake.
-func (a *app) importChanges(cmd *cobra.Command, tree *rootfs.Tree, ref fleet.ImageRef, message string, from api.ImageSource, interactive bool) (fleet.ImageVersion, error) {
+func (a *app) importChanges(
+	cmd *cobra.Command, tree, base *rootfs.Tree, ref fleet.ImageRef, message string, from api.ImageSource,
+	interactive bool,
+) (fleet.ImageVersion, error) {
 	for {
 		progress := a.newProgressBar(cmd)
-		v, err := a.importTree(cmd, tree, ref.Name, message, from, progress)
+		v, err := a.importTree(cmd, tree, base, ref.Name, message, from, progress)
 		progress.close()
-		if err == nil {
-			return v, nil
+		if err == nil || errors.As(err, new(stagedError)) {
+			return v, err
 		}
 		err = fmt.Errorf("import the changes to %s: %w", ref, err)
 		if !interactive || cmd.Context().Err() != nil {

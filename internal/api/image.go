@@ -77,7 +77,17 @@ func (h ImageHandler) copyImage(ctx context.Context, r *Request, body CopyReques
 	if err != nil {
 		return Change{}, err
 	}
-	return h.Changer.Change(ctx, r, fleet.CopyImage{From: ref, To: body.To, Stage: body.Stage})
+	command := fleet.CopyImage{From: ref, To: body.To, Stage: body.Stage}
+	harms, err := h.View.ImageSecrets().CopyHarms(r.State, command)
+	if err != nil {
+		return Change{}, err
+	}
+	if err := r.refuseHarms(harms...); err != nil {
+		return Change{}, err
+	}
+	done, err := h.Changer.Change(ctx, r, command)
+	done.Harms = append(done.Harms, harms...)
+	return done, err
 }
 
 // deleteImage removes an image or one version of it. The state knows which nodes would boot it next; which run it now is

@@ -11,13 +11,18 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 )
 
 // ImportImage is the endpoint that makes an image version from a tar stream.
 var ImportImage = ProgressEndpoint[ImportRequest, fleet.ImageVersion]{route: "POST /v1/images/{image}/import",
 	allow: operators, limit: unlimited,
-	query: []Parameter{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, keepParam, whyParam},
+	query: []Parameter{
+		sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, keepParam, whyParam, acceptParam,
+		baseParam, seenCurrentParam, seenLatestParam,
+	},
 	doc: "Make a new version of an image from a tar stream. " +
 		"The answer is lines of JSON; the last has the version or an error."}
 
@@ -34,6 +39,14 @@ type ImportRequest struct {
 
 	Compression string // of the squashfs; "" for the stored one, or else the best one that the image's kernels read
 	Keep        string // is taken for the stored one, and overrides Compression
+
+	Edit    image.Edit
+	Accepts harm.Acceptance
+}
+
+// RefuseHarms returns an error that wraps fleet.ErrHarm, unless the request accepts all of the harms.
+func (i ImportRequest) RefuseHarms(harms ...fleet.Harm) error {
+	return (&Request{Accepts: i.Accepts}).refuseHarms(harms...)
 }
 
 // The query parameters of an import.
@@ -47,6 +60,10 @@ var (
 		"zstd, gzip or xz; by default that of the latest version, or else the first that the image's kernels read")
 	keepParam = textParameter("keep_compression",
 		"the compression to keep if the image's kernels read it; it overrides compression, which earlier releases use")
+	baseParam = numberParameter("base",
+		"the version that the stream is an edit of; if the edit lacks other changes, it is staged and the request fails")
+	seenCurrentParam = numberParameter("seen_current", "the current version when the edit began; by default base")
+	seenLatestParam  = numberParameter("seen_latest", "the latest version when the edit began; by default base")
 )
 
 // decode sets all fields from a request.
@@ -55,7 +72,14 @@ func (i *ImportRequest) decode(r *Request) (err error) {
 		return fmt.Errorf("%w request: its Content-Type is %q, want %s", fleet.ErrInvalid, r.Header.Get("Content-Type"), tarType)
 	}
 	*i = ImportRequest{Name: r.PathValue("image"), Tar: r.Body, Source: r.Param(sourceParam), Author: r.Author,
-		Message: r.Message()}
+		Message: r.Message(), Accepts: r.Accepts}
+	for p, number := range map[Parameter]*int{
+		baseParam: &i.Edit.Base, seenCurrentParam: &i.Edit.Current, seenLatestParam: &i.Edit.Latest,
+	} {
+		if *number, err = strconv.Atoi(cmp.Or(r.Param(p), "0")); err != nil || *number < 0 {
+			return fmt.Errorf("%w %s=%.40q: want the number of a version", fleet.ErrInvalid, p.Name, r.Param(p))
+		}
+	}
 	if i.Firmware, err = r.Flag(firmwareParam); err != nil {
 		return err
 	}
@@ -82,6 +106,8 @@ type ImageSource struct {
 	Stage    bool                  // keep the present version of the image current
 
 	Compression, Keep string // as in ImportRequest
+
+	Edit image.Edit
 }
 
 // uploadChunk is how many bytes of a tar are sent at once. Without a buffer, each header of the tar would cost a system
@@ -112,8 +138,11 @@ func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource
 		compressionParam: from.Compression,
 		keepParam:        from.Keep,
 		stageParam:       from.Stage,
+		baseParam:        from.Edit.Base,
+		seenCurrentParam: from.Edit.Current,
+		seenLatestParam:  from.Edit.Latest,
 	}.query()
-	r := newRequest(ImportImage, ImportRequest{}, query, image)
+	r := newRequest(ImportImage, ImportRequest{}, c.withAccepted(endpoint(ImportImage), query), image)
 	r.Header = http.Header{"Content-Type": {tarType}}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

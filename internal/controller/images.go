@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -18,9 +19,12 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -40,8 +44,9 @@ type images struct {
 	// agentDigests has the fleet.Digest of each agent that was unpacked, by architecture. Unpacking is slow.
 	agentDigests sync.Map
 
-	// nodeWarnings is precheck.Checker.ImageWarnings, or nil.
-	nodeWarnings func(ctx context.Context, before, after fleet.State) []string
+	secrets *secretscan.Cache
+	// checkNodes is precheck.Checker.ImageCheck, or nil.
+	checkNodes func(ctx context.Context, before, after fleet.State) ([]string, error)
 }
 
 // Import creates a version of an image and returns it. It publishes the version once a majority of the controllers holds its blobs.
@@ -62,20 +67,20 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 	if err != nil {
 		return fleet.ImageVersion{}, err
 	}
-	before := i.store.State()
-	rev, err := i.publish(ctx, r, v, release, progress)
+	done, err := i.publish(ctx, r, v, release, progress)
 	if err != nil {
 		return fleet.ImageVersion{}, fmt.Errorf("%s: %w", what, err)
 	}
-	if v, err = i.published(ctx, r.Name, v, rev); err != nil {
+	if v, err = i.published(ctx, r.Name, v, done.revision); err != nil {
 		return v, err
 	}
-	warnings := api.BootWarnings(i.store.State(), fleet.ImageRef{Name: r.Name, Version: v.Number}, i.ran)
-	if i.nodeWarnings != nil {
-		warnings = append(warnings, i.nodeWarnings(ctx, before, i.store.State())...)
-	}
-	for _, w := range warnings {
+	ref := fleet.ImageRef{Name: r.Name, Version: v.Number}
+	for _, w := range append(api.BootWarnings(i.store.State(), ref, i.ran), done.warnings...) {
 		progress(api.Progress{Warning: w})
+	}
+	if done.outdated != nil {
+		return v, fmt.Errorf("%w, so it is only staged as %s; repeat the edit, or to drop those changes: "+
+			"samara image promote %[2]s", done.outdated, ref)
 	}
 	return v, nil
 }
@@ -94,6 +99,10 @@ func (i *images) build(
 		Previous:    previous,
 		Others:      others,
 		PieceLength: seeder.PieceLength,
+		CheckSecrets: func(arch string, found []secretscan.Secret) error {
+			img, _ := i.store.State().Image(r.Name)
+			return r.RefuseHarms(secretscan.Harms(r.Name, found, i.secrets.Previous(img, arch, r.Edit.Base))...)
+		},
 		Progress: func(p image.Progress) {
 			progress(api.Progress{Step: string(p.Stage), Done: p.Done, Total: p.Total})
 		},
@@ -207,19 +216,56 @@ func (i *images) otherKernels(
 // publish replicates a version's blobs, adds the version to the state, and calls release. After an error it removes the blobs.
 func (i *images) publish(
 	ctx context.Context, r api.ImportRequest, v fleet.ImageVersion, release func(), progress func(api.Progress),
-) (rev fleet.Revision, err error) {
+) (done publication, err error) {
 	blobs := replication.BlobsOf(fleet.ImageRef{Name: r.Name}, v)
 	err = i.manager.Publish(ctx, blobs, release, progress, func(holders []string) (err error) {
 		progress(api.Progress{Step: "publish"})
-		entry := fleet.Entry{At: time.Now().UTC(), Author: r.Author, Message: r.Message}
 		add := fleet.AddImageVersion{Image: r.Name, Version: v, Stage: r.Stage, Holders: holders}
-		if img, exists := i.store.State().Image(r.Name); exists {
-			add.OtherArch = img.CurrentVersion().Arch != v.Arch
+		for state := i.store.State(); ; {
+			if done, err = i.commit(ctx, r, add, state); !errors.Is(err, fleet.ErrConflict) {
+				return err
+			}
+			if state, err = i.store.Wait(ctx, state.Revision()); err != nil {
+				return err
+			}
 		}
-		rev, err = proposeVersion(ctx, i.store, entry, add, func(text string) { progress(api.Progress{Warning: text}) })
-		return err
 	})
-	return rev, err
+	return done, err
+}
+
+// A publication is the outcome of adding a version to the state.
+type publication struct {
+	revision fleet.Revision
+	warnings []string
+	outdated error // the harm for which an edit was only staged
+}
+
+// commit checks a new version against a state, and proposes it. The error is fleet.ErrConflict if the version is an
+// edit, and its image has changed since that state.
+func (i *images) commit(
+	ctx context.Context, r api.ImportRequest, add fleet.AddImageVersion, state fleet.State,
+) (done publication, err error) {
+	img, exists := state.Image(r.Name)
+	add.OtherArch = exists && img.CurrentVersion().Arch != add.Version.Arch
+	done.outdated = r.Accepts.Check(r.Edit.Drops(img, add.Version.Arch, r.Stage)...)
+	add.Stage = r.Stage || done.outdated != nil
+	entry := fleet.Entry{Command: add, At: time.Now().UTC(), Author: r.Author, Message: r.Message}
+	if r.Edit.Base != 0 {
+		entry.If = []fleet.Condition{{Kind: fleet.ObjectImage, Name: r.Name, Revision: img.Revision}}
+	}
+	if i.checkNodes != nil {
+		change, err := rules.NewChange(state, entry)
+		if err == nil {
+			done.warnings, err = i.checkNodes(ctx, state, change.After)
+		}
+		harms, err := harm.Split(err)
+		if err := cmp.Or(err, r.RefuseHarms(harms...)); err != nil {
+			return done, err
+		}
+	}
+	warn := func(text string) { done.warnings = append(done.warnings, text) }
+	done.revision, err = proposeVersion(ctx, i.store, entry, add, warn)
+	return done, err
 }
 
 // published returns v with the number that it got.

@@ -12,6 +12,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/gpu"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
@@ -36,6 +38,9 @@ type Options struct {
 
 	// PieceLength returns the length of the pieces in the torrent of a root, a power of two. nil means 1 MiB.
 	PieceLength func(rootSize int64) int64
+
+	// CheckSecrets may be nil. It is called before anything is stored, and its error ends the import.
+	CheckSecrets func(arch string, found []secretscan.Secret) error
 
 	// Progress may be nil. It is called from the goroutine of Import.
 	Progress func(Progress)
@@ -118,6 +123,12 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		return Result{}, err
 	}
 	res.Arch = kernels[0].arch
+	if err := o.checkSecrets(res.Arch, p.tree); err != nil {
+		return Result{}, err
+	}
+	for _, name := range p.unused {
+		res.Notes = append(res.Notes, secretscan.UnusedNote("/"+name))
+	}
 	res.Warnings = append(res.Warnings, warnings...)
 	for _, k := range kernels {
 		res.Kernels = append(res.Kernels, fleet.Kernel{Name: k.release, Variant: specialWords(k.release) > 0})
@@ -158,6 +169,14 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		return err
 	})
 	return res, err
+}
+
+func (o Options) checkSecrets(arch string, tree *rootfs.Tree) error {
+	found, err := secretscan.InTree(tree)
+	if err != nil || len(found) == 0 || o.CheckSecrets == nil {
+		return err
+	}
+	return o.CheckSecrets(arch, found)
 }
 
 func (o Options) pieceLength(rootSize int64) int64 {

@@ -10,25 +10,11 @@ import (
 	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
-// kubernetesSecrets are the patterns of the credentials that a machine gets when it joins.
-func kubernetesSecrets() []string {
-	return []string{
-		"etc/kubernetes/admin.conf", "etc/kubernetes/*kubelet.conf", "etc/kubernetes/pki/*.key",
-		"var/lib/kubelet/pki/*.pem", "var/lib/kubelet/pki/*.key",
-		"etc/rancher/node/password", "etc/rancher/token", "var/lib/rancher/*/agent/*.key",
-	}
-}
-
-// kubeletWarnings names a token in an image, and a systemd or kernels that cannot run pods. What overlays can change
-// is among the flaws of the tree.
+// kubeletWarnings names a systemd or kernels that cannot run pods. What overlays can change is among the flaws of the
+// tree.
 func (c packedImage) kubeletWarnings(kernels []kernel) (warnings []string) {
 	if !c.tree.HasKubelet() {
 		return nil
-	}
-	if c.tree.Matches(`^\s*(token:|(K3S|RKE2)_TOKEN=)`, "etc/rancher/*/config.yaml", "etc/rancher/*/config.yaml.d/*",
-		"etc/systemd/system/*-agent.service.env") {
-		warnings = append(warnings, "the configuration of k3s or RKE2 has a token that every node can read: "+
-			"remove it, and store it as the secret file /etc/rancher/token")
 	}
 	// The library of systemd has the text that systemctl --version prints.
 	if c.tree.Matches(`default-hierarchy=(legacy|hybrid)`, "lib/systemd/libsystemd-shared-*",

@@ -53,7 +53,6 @@ func TestImportWarnsOfWhatAKubeletLacks(t *testing.T) {
 			worker(tarFile{name: "./usr/lib/modules/" + testRelease + "/modules.builtin", text: "loop.ko\nveth.ko\n"}),
 			"lacks br_netfilter, nf_conntrack:",
 		},
-		"a machine that has joined":  {worker(tarFile{name: "./etc/kubernetes/kubelet.conf", text: "key"}), "is a secret"},
 		"k3s":                        {without(k3s(k3sUnit), "containerd"), ""},
 		"k3s as a server":            {k3s(), "without the unit k3s-agent.service"},
 		"control groups v1":          {worker(systemd("./usr/lib", "legacy")), unified},
@@ -62,9 +61,6 @@ func TestImportWarnsOfWhatAKubeletLacks(t *testing.T) {
 		"control groups v2":          {worker(systemd("./usr/lib", "unified")), ""},
 		"a serving certificate":      {flags("./etc/sysconfig", serving+"\n"), "remove --rotate-server-certificates"},
 		"no serving certificate":     {flags("./etc/default", "# "+serving+"\n"+serving+"=false\n"), ""},
-		"k3s with its token": {
-			k3s(k3sUnit, tarFile{name: "./etc/systemd/system/k3s-agent.service.env", text: "K3S_TOKEN='x'\n"}), "has a token",
-		},
 	} {
 		res, err := Import(t.Context(), openStore(t), bytes.NewReader(ordered(t, c.files)), Options{})
 		must(t, err)

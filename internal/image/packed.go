@@ -131,24 +131,9 @@ func (c packedImage) checkDrivers(ctx context.Context, k kernel) error {
 	return nil
 }
 
-// warnings lists files that should not be in an image: secrets, which every node could read, and useless initramfs.
+// warnings lists files that should not be in an image, such as a useless initramfs.
 func (c packedImage) warnings(ctx context.Context) ([]string, error) {
 	var w []string
-	secrets := []string{"etc/ssh/ssh_host_*_key"}
-	for _, secret := range append(secrets, kubernetesSecrets()...) {
-		for _, name := range c.tree.Glob(secret) {
-			if !strings.HasSuffix(name, ".pub") {
-				w = append(w, fmt.Sprintf("/%s is a secret that every node can read: remove it and import again", name))
-			}
-		}
-	}
-	w = append(w, siteSecretWarnings(c.tree)...)
-	for _, name := range c.tree.Glob("root/.*history") {
-		if c.tree.Lookup(name).Size > 0 {
-			w = append(w, fmt.Sprintf("/%s may have secrets, and every node can read it: remove it and import again", name))
-		}
-	}
-	w = append(w, signingKeyWarnings(c.fsys)...)
 	if name, f := c.tree.Resolve("etc/machine-id"); f != nil && f.Size > 0 {
 		id, err := c.read(ctx, name, 4<<10)
 		if err != nil {

@@ -97,13 +97,14 @@ func TestEverythingSurvivesTheRoundTrip(t *testing.T) {
 	if fromDir.Kernels[0].Name != testRelease || fromDir.Arch != "amd64" {
 		t.Errorf("kernel: got %s for %s", fromDir.Kernels[0].Name, fromDir.Arch)
 	}
-	wantWarnings(t, fromDir.Warnings, "/boot/initrd.img-1 takes 1 MiB", "/etc/machine-id is not empty", "/etc/ssh/ssh_host_rsa_key is a secret")
-	wantWarnings(t, fromTar.Warnings, "/boot/initrd.img-1 takes 1 MiB", "/etc/machine-id is not empty", "/etc/ssh/ssh_host_rsa_key is a secret")
+	wantWarnings(t, fromDir.Warnings, "/boot/initrd.img-1 takes 1 MiB", "/etc/machine-id is not empty")
+	wantWarnings(t, fromTar.Warnings, "/boot/initrd.img-1 takes 1 MiB", "/etc/machine-id is not empty")
 
 	mounted := mount(t, store, fromDir)
-	for _, gone := range []string{"tmp/left", "proc/1", "var/lib/samara/raft.db"} {
+	for _, gone := range []string{"etc/ssh/ssh_host_rsa_key", "tmp/left", "proc/1", "var/lib/samara/raft.db"} {
 		must(t, os.RemoveAll(filepath.Join(root, gone)))
 	}
+	must(t, os.Chtimes(filepath.Join(root, "etc/ssh"), time.Time{}, modTime(t, filepath.Join(mounted, "etc/ssh"))))
 	must(t, os.Chtimes(filepath.Join(root, "tmp"), time.Time{}, modTime(t, filepath.Join(mounted, "tmp"))))
 	must(t, os.Chtimes(filepath.Join(root, "proc"), time.Time{}, modTime(t, filepath.Join(mounted, "proc"))))
 	must(t, os.Chtimes(filepath.Join(root, "var/lib/samara"), time.Time{}, modTime(t, filepath.Join(mounted, "var/lib/samara"))))

@@ -9,11 +9,13 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/image/blockindex"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
@@ -32,6 +34,7 @@ type packer struct {
 	layout *squashfs.Layout // nil until pack
 	tree   *rootfs.Tree     // its files can be read after pack
 	files  int
+	unused []string // secrets that are left out
 }
 
 // streamName is the name under which mksquashfs packs its standard input.
@@ -233,6 +236,12 @@ func (p *packer) add(e rootfs.Entry, meter *progressMeter) (err error) {
 		return p.tree.Add("", e.File)
 	}
 	if rootfs.Excluded(e.Name) {
+		return nil
+	}
+	// These are left out here, because the bytes of a file that leaves the tree later stay in the squashfs.
+	if hasContent := e.File == nil || e.File.Size > 0; hasContent && secretscan.IsUnused(e.Name) ||
+		e.File == nil && slices.Contains(p.unused, e.Target) {
+		p.unused = append(p.unused, e.Name)
 		return nil
 	}
 	if err := p.insert(e); err != nil {

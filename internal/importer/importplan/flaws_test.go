@@ -34,7 +34,8 @@ func TestAPlanNamesTheFlawsOfImagesWithTheirOverlays(t *testing.T) {
 		}
 		after.State, err = p.draft([]fleet.Overlay{{Name: "site", Files: []fleet.OverlayFile{{Path: "/" + c.inOverlay}}}})
 		must(t, err)
-		must(t, p.CheckImages(t.Context()))
+		_, refused := p.CheckImages(t.Context())
+		must(t, refused)
 		_, err = p.CheckFlaws(after)
 		must(t, err)
 		got := fmt.Sprint(p.Findings)

@@ -9,14 +9,17 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// CheckImages notes what the images that are to be imported leave out, and what their import would warn of.
-func (p *Plan) CheckImages(ctx context.Context) error {
+// CheckImages notes what the images that are to be imported leave out, and what their import would warn of. It
+// returns the harms of importing them as they are.
+func (p *Plan) CheckImages(ctx context.Context) (harms []fleet.Harm, _ error) {
 	for _, i := range p.Images {
 		note := func(outcome migrate.Outcome, file, text string) {
 			p.Findings = append(p.Findings,
@@ -25,10 +28,15 @@ func (p *Plan) CheckImages(ctx context.Context) error {
 		tree, left, err := ReadImage(ctx, i)
 		var warnings []string
 		if err == nil {
+			_, err = secretscan.Remove(tree, false)
+		}
+		if err == nil {
+			found, _ := secretscan.InTree(tree) // Remove has just read the same files
+			harms = append(harms, secretscan.Harms(i.Name, found, nil)...)
 			warnings, err = image.Preview(ctx, tree, i.Path)
 		}
 		if ctx.Err() != nil {
-			return ctx.Err()
+			return nil, ctx.Err()
 		}
 		if err != nil {
 			warnings = slices.Insert(warnings, 0, "it cannot be imported: "+err.Error())
@@ -44,7 +52,7 @@ func (p *Plan) CheckImages(ctx context.Context) error {
 				"kernels, their modules and boot loaders stay", phrase.Count(left.Excluded, "file")))
 		}
 	}
-	return nil
+	return harms, nil
 }
 
 // bootFiles matches what nodes need of an image besides its kernels: their configurations and modules, the loaders for

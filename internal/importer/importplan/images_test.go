@@ -98,49 +98,20 @@ func TestImagesLackWhatTheSiteExcludes(t *testing.T) {
 	}
 }
 
-func TestSecretsInImagesAreFindings(t *testing.T) {
-	const key = "-----BEGIN OPENSSH PRIVATE KEY-----"
-	for name, c := range map[string]struct{ file, text, excludes, want string }{
-		"munge":            {"etc/munge/munge.key", "key", "", "secret set /etc/munge/munge.key FILE"},
-		"an excluded key":  {"etc/munge/munge.key", "key", "/etc/munge/*", ""},
-		"a password":       {"etc/shadow", "bin:*:1\nroot:$6$salt$hash:1", "", "the overlay syncuser"},
-		"no password":      {"etc/shadow", "root:!locked:1", "", ""},
-		"Warewulf's key":   {"root/.ssh/cluster", key, "", "/root/.ssh/cluster is a secret"},
-		"a user's key":     {"home/mia/.ssh/id_rsa", key, "", "id_rsa is a secret"},
-		"a public key":     {"root/.ssh/cluster.pub", "ssh-ed25519 AAAA", "", ""},
-		"xCAT's client":    {"root/.xcat/client-cred.pem", key, "", "client-cred.pem is a secret"},
-		"Slurm's key":      {"etc/slurm/slurm.key", "key", "", "slurm.key is a secret"},
-		"BeeGFS":           {"etc/beegfs/connauthfile", "key", "", "connauthfile is a secret"},
-		"LDAP":             {"etc/sssd/sssd.conf", "ldap_default_authtok = a", "", "sssd.conf is a secret"},
-		"a key of modules": {"var/lib/dkms/mok.key", "key", "", "mok.key is a secret"},
-		"a key for TLS":    {"etc/pki/tls/private/node.key", key, "", "node.key is a secret"},
-		"Debian's TLS":     {"etc/ssl/private/node.pem", key, "", "node.pem is a secret"},
-		"snake oil":        {"etc/ssl/private/ssl-cert-snakeoil.key", key, "", ""},
-		"netrc":            {"root/.netrc", "machine a login b password c", "", ".netrc is a secret"},
-		"xCAT's host key":  {"xcatpost/hostkeys/ssh_host_rsa_key", key, "", "rsa_key is a secret"},
-		"xCAT's script":    {"xcatpost/remoteshell", "grep -e '" + key + "'", "", ""},
-		"Slurm's tokens":   {"var/spool/slurm/ctld/jwt_hs256.key", "key", "", "hs256.key is a secret"},
-		"a history":        {"root/.bash_history", "ls", "", ".bash_history may have secrets"},
-		"an empty history": {"root/.bash_history", "", "", ""},
-		"a site's key":     {"etc/ssh/site_key", key, "", "site_key is a secret"},
+func TestSecretsInImagesAreHarms(t *testing.T) {
+	for name, c := range map[string]struct {
+		file, excludes string
+		harms          int
+	}{
+		"munge":           {"etc/munge/munge.key", "", 1},
+		"an excluded key": {"etc/munge/munge.key", "/etc/munge/*", 0},
+		"a host key":      {"etc/ssh/ssh_host_rsa_key", "", 0},
 	} {
-		p := Plan{Images: []migrate.Image{warewulfImage(t, "", c.excludes, map[string]string{c.file: c.text})}}
-		must(t, p.CheckImages(t.Context()))
-		got := fmt.Sprint(p.Findings)
-		if !strings.Contains(got, c.want) || strings.Contains(got, "secret") != (c.want != "") {
-			t.Errorf("%s: got %s, want %q", name, got, c.want)
-		}
-	}
-}
-
-func TestEachHostKeyIsNamedOnce(t *testing.T) {
-	for _, name := range []string{"opt/keys/host", "etc/ssh/site_key", "etc/ssh/ssh_host_rsa_key"} {
-		p := Plan{Images: []migrate.Image{warewulfImage(t, "", "", map[string]string{
-			name: "-----BEGIN RSA PRIVATE KEY-----", "etc/ssh/sshd_config.d/a.conf": "HostKey /" + name,
-		})}}
-		must(t, p.CheckImages(t.Context()))
-		if got := fmt.Sprint(p.Findings); strings.Count(got, name+" is a secret") != 1 {
-			t.Errorf("got %s, want one warning of %s", got, name)
+		p := Plan{Images: []migrate.Image{warewulfImage(t, "", c.excludes, map[string]string{c.file: "key"})}}
+		harms, err := p.CheckImages(t.Context())
+		must(t, err)
+		if len(harms) != c.harms || strings.Count(fmt.Sprint(harms), "in /"+c.file) != c.harms {
+			t.Errorf("%s: got %v, want %d harms that name the file", name, harms, c.harms)
 		}
 	}
 }

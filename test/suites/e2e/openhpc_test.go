@@ -17,7 +17,7 @@ import (
 // Hat's file of options, and its dnf does nothing, since Debian's Slurm is installed already.
 var openHPCRelease = lab.Release{Suite: "trixie", Name: "openhpc", Args: slices.Concat(slurmRelease.Args, []string{
 	"--include=nfs-common,tzdata,e2fsprogs",
-	`--customize-hook=cd "$1"; rm etc/munge/munge.key; ln -sf ../sysconfig/slurmd etc/default/slurmd; ` +
+	`--customize-hook=cd "$1"; ln -sf ../sysconfig/slurmd etc/default/slurmd; ` +
 		`ln -s true usr/bin/dnf`,
 })}
 
