@@ -51,6 +51,7 @@ func (i *importer) siteFlags(cmd *cobra.Command) {
 	f.BoolVar(&i.noImages, "no-images", false,
 		"do not import images; nodes whose image the cluster does not have get none")
 	f.BoolVar(&i.overwrite, "overwrite", false, "also undo what was changed or deleted here since the last import")
+	removeSecretsFlag(cmd)
 }
 
 // run previews the import, asks for confirmation, and makes it. prepare sets i.Edit for the current configuration.
@@ -76,6 +77,11 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	}
 	plan.Changed = append(plan.Changed, secrets...)
 	if i.isSite {
+		harms, err := i.CheckImages(cmd.Context())
+		if err != nil {
+			return err
+		}
+		plan.Harms = append(plan.Harms, withRemovalAdvice(cmd, harms)...)
 		if err := i.checkResult(cmd.Context()); err != nil {
 			return err
 		}
@@ -128,11 +134,8 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	})
 }
 
-// checkResult adds findings about the images of a site, and about the files that its nodes will have.
+// checkResult adds findings about the files that the nodes of a site will have.
 func (i *importer) checkResult(ctx context.Context) error {
-	if err := i.CheckImages(ctx); err != nil {
-		return err
-	}
 	after, err := fetch(ctx, i.app, i.SiteAfter)
 	if err != nil { // such as for a viewer, who may preview an import
 		i.Findings = append(i.Findings,
@@ -157,7 +160,7 @@ func (i *importer) importSiteImage(cmd *cobra.Command, image migrate.Image) (v f
 	for _, flaw := range tree.Flaws() { // the plan has named those that remain with the nodes' overlays
 		progress.omitted = append(progress.omitted, flaw.String())
 	}
-	return i.importTree(cmd, tree, image.Name, i.options.Message, api.ImageSource{Name: image.Path}, progress)
+	return i.importTree(cmd, tree, nil, image.Name, i.options.Message, api.ImageSource{Name: image.Path}, progress)
 }
 
 // change makes the edit without images that the cluster does not have, and with the overlays and the secrets of nodes.

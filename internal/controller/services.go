@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/controller/agents"
 	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/controller/overlays"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/monitor"
@@ -62,6 +63,7 @@ type services struct {
 	events    *events.Log
 	addresses *netboot.AddressTable
 	chains    *secureboot.Cache
+	secrets   *secretscan.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
 	sessions  *session.Issuer
@@ -234,6 +236,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		ReportTimeout: tracker.SeedTimeout,
 		CollectAfter:  s.CollectAfter,
 	})
+	s.secrets = &secretscan.Cache{Blobs: s.blobStore}
 	images := &images{
 		self:    s.me.ID,
 		store:   s.store,
@@ -243,8 +246,9 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		ready:   s.store.Ready,
 		agent:   s.Agent,
 		ran:     s.journal.LastImage,
-		nodeWarnings: func(ctx context.Context, before, after fleet.State) []string {
-			return s.view.Checker().ImageWarnings(ctx, before, after)
+		secrets: s.secrets,
+		checkNodes: func(ctx context.Context, before, after fleet.State) ([]string, error) {
+			return s.view.Checker().ImageCheck(ctx, before, after)
 		},
 	}
 	s.handle(api.RouteList{api.ImportImage.Bind(images.Import)})
@@ -368,6 +372,7 @@ func (s *services) openMonitor(fleet.Cluster) error {
 		Inventory:      s.inventory,
 		Files:          s.overlays.Checker(),
 		Chains:         s.chains,
+		Secrets:        s.secrets,
 		Notifier:       s.notifier,
 		ImageContents:  s.overlays.ImageContents,
 		Controllers:    s.health.Facts,

@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/explain"
@@ -56,6 +57,7 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 	f.BMCFaults = v.from.Inventory.BMCFaults()
 	f.Self.Loaders = v.missingLoaders(state, nodes.SecureBoot)
 	f.Self.Revoked, f.Self.Modules = v.secureBootObstacles(state, nodes.SecureBoot)
+	f.ImageSecrets = v.publishedSecrets(state)
 	if v.from.Notifier != nil {
 		f.Webhooks = v.from.Notifier.Failing(state)
 	}
@@ -65,6 +67,16 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 		}
 	}
 	return f
+}
+
+// ImageSecrets returns the cache of the secrets in images.
+func (v *View) ImageSecrets() *secretscan.Cache { return v.from.Secrets }
+
+// publishedSecrets returns the secrets in images. It waits for the disk no longer than missingLoaders does.
+func (v *View) publishedSecrets(state fleet.State) map[fleet.ImageRef][]secretscan.Secret {
+	ctx, cancel := context.WithTimeout(context.Background(), loadersWait)
+	defer cancel()
+	return v.from.Secrets.Published(ctx, state)
 }
 
 // loadersWait bounds how long a check of the cluster waits for the disk to find loaders.

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
@@ -58,6 +59,7 @@ type Sources struct {
 	Inventory *inventory.Store
 	Files     precheck.FileChecker
 	Chains    *secureboot.Cache
+	Secrets   *secretscan.Cache
 	Notifier  *notify.Notifier
 
 	// ImageContents returns the programs and modules of an image version.

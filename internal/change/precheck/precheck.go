@@ -231,13 +231,6 @@ func (c Checker) ImageCheck(ctx context.Context, before, after fleet.State) ([]s
 	return run(ctx, change, c.warnOfDisks, c.warnOfSecureBoot, c.warnOfFiles, warnOfRollouts)
 }
 
-// ImageWarnings returns what is wrong for nodes that boot another image version after a change. It is for those
-// who may import images, and they may also read secrets.
-func (c Checker) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
-	warnings, _ := c.ImageCheck(ctx, before, after)
-	return warnings
-}
-
 // run is a check that consists of others. It returns all their warnings and harms, or the first refusal.
 func run(ctx context.Context, change rules.Change, checks ...check) ([]string, error) {
 	var warnings []string

@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/image/secretscan"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -27,6 +28,8 @@ type Facts struct {
 	Schedulers  scheduler.Statuses
 	BMCFaults   map[string]string // see inventory.Store.BMCFaults
 	Survey      Survey
+
+	ImageSecrets map[fleet.ImageRef][]secretscan.Secret // see secretscan.Cache.Published
 
 	Crashes map[string]time.Time // see observe.Journal.Crashes; only Monitor.Events reads it
 }
@@ -76,6 +79,8 @@ func Kinds() []Kind {
 		{"clock-skew", Warning, "The clocks of two controllers differ.", byAnswer, controllers(clockSkew)},
 		{"blobs-missing", Warning, "Image files are missing on a controller.", byAnswer, anyBlobsMissing},
 		{"image-unavailable", Critical, "This controller cannot serve an image version.", onSelf, imageUnavailable},
+		{"image-secret", Warning, "An image version contains a secret, which the boot network can read.", everywhere,
+			imageSecrets},
 		{"loaders-missing", Critical, "This controller has no usable shim and GRUB for nodes with secure_boot.", onSelf,
 			loadersMissing},
 		{"loaders-revoked", Warning, "A shim from an earlier boot has revoked a node's new boot loaders.", onSelf,
