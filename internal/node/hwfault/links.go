@@ -109,7 +109,10 @@ func (w *Watch) judge(l *link, p Port) {
 	if last == nil {
 		return
 	}
-	downs := max(p.Downs-last.Downs, 0) // counters can be reset, and stop at their maximum
+	downs := 0
+	if last.Downs >= 0 {
+		downs = max(p.Downs-last.Downs, 0) // counters can be reset, and stop at their maximum
+	}
 	if last.isActive() && !p.isActive() {
 		downs = max(downs, 1)
 	}

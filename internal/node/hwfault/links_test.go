@@ -5,9 +5,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 const (
@@ -56,7 +59,12 @@ func (r portRig) set(changes ...string) {
 		writeFiles(r.t, r.root, map[string]string{name: text})
 	}
 	r.clock = r.clock.Add(20 * time.Second)
-	r.SetPorts(ReadPorts(r.root))
+	r.SetPorts(readPorts(r.root, func(device string) (int, error) { // the file losses stands for the driver's count
+		if n, err := strconv.Atoi(sysfs.Text(r.root, "sys/class/net", device, "losses")); err == nil {
+			return n, nil
+		}
+		return noCount, nil
+	}))
 }
 
 func TestReadingsOfAPortAreJudged(t *testing.T) {
@@ -86,9 +94,16 @@ func TestReadingsOfAPortAreJudged(t *testing.T) {
 		"congestion":           {"InfiniBand", "|counters/port_xmit_discards=9000|", ""},
 		"RoCE down":            {"Ethernet", "|state=" + down + "|", "notice " + linkDown},
 		"RoCE switched off":    {"Ethernet", "|state=" + down + ";net/flags=0x1002||", ""},
-		"RoCE flaps":           {"Ethernet", "|net/carrier_down_count=3", "notice " + linkFlaps},
-		"RoCE errors":          {"Ethernet", "|net/statistics/rx_crc_errors=500", errors},
-		"a virtual function":   {"InfiniBand", "../../device/physfn=|state=" + down + "|", ""},
+		"RoCE flaps":           {"Ethernet", "net/losses=5|net/losses=8", "notice " + linkFlaps},
+		"RoCE is tuned":        {"Ethernet", "net/losses=5|net/carrier_down_count=9", ""},
+		"tuned, uncounted":     {"Ethernet", "|net/carrier_down_count=9", ""},
+		"a count comes late":   {"Ethernet", "|net/losses=9|net/losses=|net/losses=9", ""},
+		"seen, uncounted":      {"Ethernet", strings.Repeat("|state="+down+"|state="+active, 3), "notice " + linkFlaps},
+		"RoCE in a bond flaps": {
+			"Ethernet", "gid_attrs/ndevs/0=bond0;net/../bond0/flags=0x1403;net/losses=0|net/losses=3", "notice " + linkFlaps,
+		},
+		"RoCE errors":        {"Ethernet", "|net/statistics/rx_crc_errors=500", errors},
+		"a virtual function": {"InfiniBand", "../../device/physfn=|state=" + down + "|", ""},
 	} {
 		r := newPortRig(t, c.layer)
 		for reading := range strings.SplitSeq(c.readings, "|") {

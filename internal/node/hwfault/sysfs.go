@@ -65,7 +65,7 @@ type Port struct {
 	State  string // such as "4: ACTIVE"
 	Rate   string // such as "400 Gb/sec (4X NDR)"; it means nothing unless the port is active
 	Gbit   int
-	Downs  int            // how often it has lost its link
+	Downs  int            // how often it has lost its physical link; negative if that is unknown
 	Errors map[string]int // by the name of the counter; only of an active port
 }
 
@@ -73,7 +73,9 @@ func (p Port) isActive() bool { return strings.Contains(p.State, "ACTIVE") }
 
 // ReadPorts returns the ports, apart from virtual functions and RoCE ports whose interface is switched off. An adapter
 // that does not answer can block it (Documentation/ABI/stable/sysfs-class-infiniband).
-func ReadPorts(root string) (ports []Port) {
+func ReadPorts(root string) []Port { return readPorts(root, readLinkLosses) }
+
+func readPorts(root string, linkLosses func(device string) (int, error)) (ports []Port) {
 	for _, dir := range sysfs.Glob(root, "sys/class/infiniband/*/ports/*") {
 		adapter := filepath.Dir(filepath.Dir(dir))
 		device := filepath.Join(adapter, "device")
@@ -92,7 +94,9 @@ func ReadPorts(root string) (ports []Port) {
 			if sysfs.Number(ethernet, "flags")&unix.IFF_UP == 0 { // also if a container has taken it
 				continue
 			}
-			counters, p.Downs = filepath.Join(ethernet, "statistics"), sysfs.Number(ethernet, "carrier_down_count")
+			counters = filepath.Join(ethernet, "statistics")
+			// The last interface is the port's own, and never a bond. Without its count, only readings show losses.
+			p.Downs, _ = linkLosses(p.Interfaces[len(p.Interfaces)-1])
 		} else {
 			p.Downs = sysfs.Number(counters, "link_downed")
 		}
