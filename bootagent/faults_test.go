@@ -143,6 +143,30 @@ func TestFaultsComeAndGoWhileTheNodeStaysHealthy(t *testing.T) {
 	})
 }
 
+func TestAHeldNodeTakesNoJobsWithoutItsMounts(t *testing.T) {
+	hold := fleet.ReportResponse{Faults: fleet.FaultOrder{Hold: true}}
+	for name, c := range map[string]struct {
+		do   func(*watchedNode)
+		want string
+	}{
+		"the mount stays away": {func(*watchedNode) {}, "/home"},
+		"the mount comes":      {(*watchedNode).mount, "healthy ready"},
+		"only a unit fails":    {func(n *watchedNode) { n.mount(); n.fail("a.service") }, "healthy ready a.service"},
+		"controllers spare it": {func(n *watchedNode) { n.configure(fleet.Settings{}) }, "healthy ready /home"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newWatchedNode(t)
+			n.applyResponse(n.ctx, hold)
+			n.boot()
+			n.want(name+": while the mount may still come", "")
+			time.Sleep(2 * mountTimeout)
+			c.do(n)
+			n.pass()
+			n.want(name, c.want)
+		})
+	}
+}
+
 func TestSwitchingEncryptionIsNoFaultBeforeTheNextBoot(t *testing.T) {
 	const plain, encrypted = "/dev/disk/by-partlabel/samara-swap", "/dev/mapper/samara-swap"
 	for encrypts, own := range map[bool]string{false: plain, true: encrypted} {

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/faults"
 	"github.com/samara-hpc/samara/internal/node/hwfault"
 )
 
@@ -36,6 +37,7 @@ type health struct {
 	status fleet.HealthReport
 	faults []fleet.Fault // has only the faults of mounts, interfaces and units
 	policy fleet.HealthPolicy
+	hold   bool // see fleet.FaultOrder
 
 	hardware hwfault.Findings
 	baseline baselineState
@@ -61,6 +63,7 @@ func (h *health) addTo(r *fleet.Report) {
 	r.Health, r.Faults = h.status, all[:min(len(all), fleet.MaxFaults)]
 	r.Health.Withdrawal = cmp.Or(r.Health.Withdrawal, fleet.WithdrawalPossible)
 	r.Notices, r.EndedFaults, r.Health.RDMAPorts = h.hardware.Notices, h.hardware.Ended, h.hardware.Ports
+	r.Health.CountsLinkLosses = true
 }
 
 // setHardware records the errors of hardware, and returns those that it had.
@@ -71,7 +74,23 @@ func (h *health) setHardware(found hwfault.Findings) (before hwfault.Findings) {
 	return before
 }
 
-func (h *health) applyPolicy(_ context.Context, r response) { h.setPolicy(r.Health) }
+func (h *health) applyPolicy(_ context.Context, r response) {
+	h.setPolicy(r.Health)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.hold != r.Faults.Hold {
+		h.hold = r.Faults.Hold
+		retry.Wake(h.wake)
+	}
+}
+
+// isHeld reports whether a booting node must wait before it takes jobs, since controllers may quarantine it.
+func (h *health) isHeld() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	isBroken := slices.ContainsFunc(slices.Concat(h.hardware.Faults, h.faults), faults.BreaksJobs)
+	return h.hold && (!h.status.Compared || isBroken)
+}
 
 // isFlashing reports whether an update of firmware runs, may still run, or waits for its reboot.
 func (h *health) isFlashing() bool { return h.report().Flash.Running }
@@ -166,7 +185,7 @@ func (c *healthChecker) checkHealth(ctx context.Context) (string, error) {
 		compared := c.health.report().Compared
 		if !healthy {
 			waits := !c.missingSince.IsZero() || c.health.currentPolicy().Quarantine && !compared || c.health.awaitsBaseline()
-			if c.publishVerdict(c.verdict()) != "" || waits {
+			if c.publishVerdict(c.verdict()) != "" || waits || c.health.isHeld() {
 				continue
 			}
 			c.burnInFailure = c.burnIn(ctx)
@@ -268,22 +287,10 @@ func (c *healthChecker) verdict() string {
 
 // faultVerdict returns why the node must be quarantined for its faults, or "".
 func (c *healthChecker) faultVerdict() string {
-	faults := c.health.faultList()
-	if len(faults) == 0 || !c.health.currentPolicy().Quarantine {
+	if !c.health.currentPolicy().Quarantine {
 		return ""
 	}
-	more := ""
-	if len(faults) > 1 {
-		more = fmt.Sprintf(" (and %d more)", len(faults)-1)
-	}
-	switch node := c.manifest.Node; faults[0].Hardware.Class {
-	case fleet.ClassReboot:
-		return fmt.Sprintf("%s%s; a full reboot may cure it; samara node faults %s", faults[0], more, node)
-	case fleet.ClassPerson:
-		return fmt.Sprintf("%s%s; repair it, or clear the fault: samara node faults %s --clear", faults[0], more, node)
-	}
-	return fmt.Sprintf("%s%s; repair it, or let the node take jobs: samara node set %s --on-fault report",
-		faults[0], more, c.manifest.Node)
+	return faults.Verdict(c.manifest.Node, c.health.faultList())
 }
 
 // publishVerdict puts a verdict into the node's reports, and returns it. Controllers take the ID of checks without a

@@ -42,7 +42,7 @@ func (n *watchedNode) logXid(code string) {
 	time.Sleep(2 * errorGather)
 }
 
-func TestAFaultOfHardwareQuarantinesOnlyWithTheSwitch(t *testing.T) {
+func TestAFaultOfHardwareQuarantinesOnlyIfItIsEnforced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newGPUNode(t)
 		n.boot()
@@ -52,12 +52,12 @@ func TestAFaultOfHardwareQuarantinesOnlyWithTheSwitch(t *testing.T) {
 		n.want("after errors of a program, and an unknown one", "healthy ready")
 		n.order(fleet.FaultOrder{})
 		n.logXid("79")
-		n.want("without the switch", "healthy ready")
+		n.want("while it is not enforced", "healthy ready")
 		if got := n.report().Notices; len(got) != 5 || got[0].Hardware.Code != "xid-79" {
 			t.Errorf("the notices are %+v, want all five errors, with the fault first", got)
 		}
 		n.order(fleet.FaultOrder{Enforced: true})
-		n.want("with the switch", "quarantined ready "+testGPU+" drain")
+		n.want("once it is enforced", "quarantined ready "+testGPU+" drain")
 		if got := n.report().Health.Failure; !strings.HasPrefix(got, testGPU+" has fallen off the bus (Xid 79); a full") {
 			t.Errorf("the reason is %q", got)
 		}

@@ -55,10 +55,14 @@ const (
 
 // A FaultOrder is what an agent needs to judge the errors of its hardware.
 type FaultOrder struct {
-	Enforced bool              `json:"enforced,omitempty"` // the cluster has the switch hardware_faults on
+	Enforced bool              `json:"enforced,omitempty"` // faults of hardware are faults, and not notices
 	Classes  map[string]string `json:"classes,omitempty"`  // the setting fault_class
 	Open     []Fault           `json:"open,omitempty"`     // the stored faults of the machine that have not ended
 	Cleared  []string          `json:"cleared,omitempty"`  // the IDs of the reported faults that a person has cleared
+
+	// Hold keeps a booting node from jobs until it has compared its machine, and then while it lacks a mount or has a
+	// fault of hardware. Controllers end it if they do not quarantine the node for those.
+	Hold bool `json:"hold,omitempty"`
 }
 
 // checkFaultClasses validates the setting fault_class. The codes are checked before a change is proposed.

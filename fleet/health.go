@@ -58,7 +58,8 @@ func (s Settings) HealthChecks() HealthChecks {
 // ID identifies equal health checks.
 func (h HealthChecks) ID() string { return jsonhash.Of(h, 8) }
 
-// A FaultMode is what a Fault does to a node. "" is FaultsReport.
+// A FaultMode is what a Fault or a difference from the baseline does to a node. Without the setting on_fault,
+// controllers choose the nodes to quarantine. Without on_mismatch, a difference is only reported.
 type FaultMode string
 
 // The modes.
@@ -101,8 +102,8 @@ func (s State) HealthPolicyOf(n Node) HealthPolicy {
 		p.Baseline = s.HasBaseline(n)
 	}
 	if p != (HealthPolicy{}) {
-		p.Drain = jobSetting(s, n, func(s Settings) string { return s.Drain })
-		p.Undrain = jobSetting(s, n, func(s Settings) string { return s.Undrain })
+		d := s.DrainingOf(n)
+		p.Drain, p.Undrain = d.Drain, d.Undrain
 	}
 	return p
 }
@@ -167,6 +168,12 @@ type HealthReport struct {
 	PoweringOff bool `json:"powering_off,omitempty"` // its init is shutting it down, and will not start it again
 
 	RDMAPorts int `json:"rdma_ports,omitempty"` // the InfiniBand and RoCE ports that are in use
+	// CountsLinkLosses means that the agent tells the loss of a link from a change of the port's settings.
+	CountsLinkLosses bool `json:"counts_link_losses,omitempty"`
+
+	// ByDefault means that controllers keep the node from jobs for its faults, and that Failure is their reason. The
+	// controller sets it.
+	ByDefault bool `json:"by_default,omitempty"`
 }
 
 // A Fault is something that a running node should have and lacks. A node with a fault is degraded. Kind and Name
@@ -181,6 +188,10 @@ type Fault struct {
 	Since time.Time `json:"since,omitzero"`
 
 	Hardware HardwareError `json:"hardware,omitzero"` // for the kind FaultHardware
+
+	// Actionable means that controllers may quarantine the node for this fault by default. They set it when they first
+	// learn of a fault, so one from before their upgrade to format 19 lacks it.
+	Actionable bool `json:"actionable,omitempty" since:"19"`
 }
 
 // A FaultKind is the part of a node that has a fault. Controllers accept kinds that they do not know.

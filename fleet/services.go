@@ -21,7 +21,10 @@ type Services struct {
 	BIOSWrite      *bool          `json:"bios_write,omitempty" since:"15" doc:"whether rollouts may write BIOS settings; unset keeps the value"`
 	DashboardLock  *bool          `json:"dashboard_lock,omitempty" since:"16" doc:"whether the dashboard refuses to change the configuration; unset keeps the value"`
 	BMCCheck       *bool          `json:"bmc_check,omitempty" since:"18" doc:"whether controllers check once a day that each BMC answers; unset keeps the value"`
-	HardwareFaults *bool          `json:"hardware_faults,omitempty" since:"18" doc:"whether on_fault and rollouts act on faults of hardware; unset keeps the value"`
+
+	// HardwareFaults was a switch of 0.4.0, whose logs and exported files have it. It now only shows whether the faults
+	// of that time have counted.
+	HardwareFaults *bool `json:"hardware_faults,omitempty" since:"18" field:"-" doc:"no setting any more; it is accepted in files of 0.4.0"`
 }
 
 // DNS configures the name server of the controllers.

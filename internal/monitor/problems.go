@@ -54,7 +54,7 @@ func (v *View) facts(state fleet.State, nodes nodestate.Summary, operations func
 		f.Self, f.Controllers = v.from.Controllers()
 	}
 	f.Unknown, f.Schedulers = v.UnknownMachines(), read(v.from.Schedulers)
-	f.BMCFaults = v.from.Inventory.BMCFaults()
+	f.BMCFaults, f.Unquarantined = v.from.Inventory.BMCFaults(), v.Quarantines.Excess()
 	f.Self.Loaders = v.missingLoaders(state, nodes.SecureBoot)
 	f.Self.Revoked, f.Self.Modules = v.secureBootObstacles(state, nodes.SecureBoot)
 	f.ImageSecrets = v.publishedSecrets(state)
@@ -162,6 +162,7 @@ func (v *View) Learn(news []events.Event, self string) {
 // Step checks the cluster once, records the events that are due, and passes the problems to the notifier.
 func (v *View) Step(ctx context.Context, log *events.Log) {
 	state := v.from.State()
+	v.Quarantines.Update(state, v.Broken(), v.from.Now())
 	if state.LastChange() != v.lastChange {
 		v.lastChange, v.changedAt = state.LastChange(), v.from.Now()
 	}

@@ -40,9 +40,6 @@ func SwitchesOff(overlayVersion int, disks bool, s fleet.Services) []Switch {
 		"At each boot, nodes that have bmc.write set the address, VLAN, user and password of their BMCs.")
 	add(s.BMCCheck, "bmc_check", "samara cluster set --bmc-check on",
 		"Controllers log in to each BMC about once a day, and report those that do not answer or refuse the login.")
-	add(s.HardwareFaults, "hardware_faults", "samara cluster set --hardware-faults on",
-		"A fault of a GPU, a DIMM, a drive or a link quarantines nodes that have on_fault quarantine, and fails them in "+
-			"rollouts. That includes the faults that are open now. List them with: samara node faults")
 	add(s.BIOSWrite, "bios_write", "samara cluster set --bios-write on",
 		"Rollouts that somebody starts with --bios write BIOS settings. A new cluster has this switch off too.")
 	add(s.DNS.Serve, "dns.serve", "samara cluster set --dns on",

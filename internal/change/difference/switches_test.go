@@ -16,6 +16,9 @@ func TestEveryServiceIsListedAsASwitch(t *testing.T) {
 		if name == "dashboard_lock" {
 			continue // it takes a feature away, so an upgraded cluster lacks nothing while it is off
 		}
+		if f.Tag.Get("field") == "-" {
+			continue // it is no setting any more
+		}
 		if !slices.ContainsFunc(off, func(s Switch) bool { return strings.HasPrefix(s.Name+".", name+".") }) {
 			t.Errorf("the service %s is not among the switches %v", name, off)
 		}

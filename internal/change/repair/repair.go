@@ -35,8 +35,8 @@ func Assess(state fleet.State, nodes nodestate.Summary) rollout.Assessment {
 	} {
 		for _, c := range nodes.Conditions[cause] {
 			n, _ := state.Node(c.Node)
-			// No restart changes firmware, BIOS settings or parts.
-			if state.RepairsNode(n) && !nodes.OffBaseline[c.Node] && !nodes.Defective[c.Node] {
+			// No restart changes firmware, BIOS settings or parts. A quarantine that nobody has asked for starts none.
+			if state.RepairsNode(n) && !nodes.OffBaseline[c.Node] && !nodes.Defective[c.Node] && !nodes.ByDefault[c.Node] {
 				a.Broken[c.Node] = c.Text
 			}
 		}

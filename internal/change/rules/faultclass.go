@@ -36,7 +36,7 @@ func checkFaultClasses(c Change) (warnings []string, err error) {
 func warnOfOpenFaults(c Change) []string {
 	quarantines := func(state fleet.State, node string) bool {
 		n, _ := state.Resolve(node) // a node that cannot be resolved does not boot
-		return hwfault.IsEnforced(state) && n.OnFault == fleet.FaultsQuarantine
+		return hwfault.IsEnforced(state, n) && n.OnFault == fleet.FaultsQuarantine
 	}
 	var nodes []string
 	for record := range c.Before.FaultRecords() {

@@ -31,6 +31,8 @@ type Facts struct {
 
 	ImageSecrets map[fleet.ImageRef][]secretscan.Secret // see secretscan.Cache.Published
 
+	Unquarantined []string // see quarantine.Chooser.Excess
+
 	Crashes map[string]time.Time // see observe.Journal.Crashes; only Monitor.Events reads it
 }
 
@@ -145,6 +147,8 @@ func Kinds() []Kind {
 			nodes(nodestate.LostTogether, fixTogether, checkPower, powerOn, powerCycle, powerOff)},
 		{CodeFabricFailing, Critical, "Many nodes have lost InfiniBand or RoCE links at the same time.", byNode,
 			nodes(nodestate.FabricDown, fixFabric, listFaults)},
+		{"quarantine-limit", Critical, "Too many nodes are broken to quarantine them all, so some still get jobs.", byNode,
+			quarantineLimit},
 		{"image-missing", Critical, "A node's configured image or kernel does not exist.", everywhere,
 			nodes(nodestate.NoImage, fixImage, images)},
 		{"node-failing", Warning, "A node's boot step fails, or controllers refuse its reports.", byNode, nodeFailing},
@@ -156,7 +160,7 @@ func Kinds() []Kind {
 			nodes(nodestate.SecureBootOff, fixSecureBoot, reboot)},
 		{"node-stuck", Warning, "A boot makes no progress.", byNode,
 			repairable(nodestate.Stuck, fixStuck, powerCycle, console)},
-		{CodeNodeQuarantined, Warning, "A node fails a health check, and gets no jobs.", byNode,
+		{CodeNodeQuarantined, Warning, "A node fails a health check or has a fault, and gets no jobs.", byNode,
 			repairable(nodestate.Quarantined, fixQuarantined, logs, startMaintenance)},
 		{"quarantine-failed", Warning, "A quarantined node could not be drained, and may still get jobs.", byScheduler,
 			quarantineFailed},

@@ -106,3 +106,14 @@ func quarantineFailed(f Facts) (all []finding) {
 	}
 	return all
 }
+
+// quarantineLimit makes one problem of all broken nodes that stay in service.
+func quarantineLimit(f Facts) []finding {
+	if len(f.Unquarantined) == 0 {
+		return nil
+	}
+	const what = "jobs may still start on " + nodestate.Names + " in spite of failed hardware or missing mounts, " +
+		"since too many nodes are broken to quarantine them all"
+	const fix = "look for a common cause, such as a file server or a driver; to quarantine them all the same: {command}"
+	return report("", what, fix, set("Quarantine", "on_fault", "quarantine")).of(f.Unquarantined)
+}

@@ -13,25 +13,20 @@ import (
 )
 
 // Order returns the order for the agent of a resolved node, without the faults that were cleared.
-func Order(state fleet.State, n fleet.Node) fleet.FaultOrder {
-	return fleet.FaultOrder{Enforced: hwfault.IsEnforced(state), Classes: n.FaultClass, Open: open(state.FaultsOf(n))}
-}
-
-func open(r fleet.FaultRecord) (faults []fleet.Fault) {
-	for _, f := range r.Faults {
-		if f.IsOpen() {
-			faults = append(faults, f.Fault)
-		}
+func Order(state fleet.State, n fleet.Node, reported ...fleet.Fault) fleet.FaultOrder {
+	return fleet.FaultOrder{
+		Enforced: hwfault.IsEnforced(state, n, reported...),
+		Classes:  n.FaultClass,
+		Open:     hwfault.OpenFaults(state.FaultsOf(n)),
 	}
-	return faults
 }
 
 // AnswerReport gives an agent its order.
 func AnswerReport(x *agentreport.Exchange) {
 	n, _ := x.State.Resolve(x.Node.Name) // it has just sent a report
-	x.Answer.Faults = Order(x.State, n)
-	cleared := x.State.FaultsOf(n).Cleared
-	for _, f := range hwfault.FaultsOf(x.Boot) {
+	reported, cleared := hwfault.FaultsOf(x.Boot), x.State.FaultsOf(n).Cleared
+	x.Answer.Faults = Order(x.State, n, reported...)
+	for _, f := range reported {
 		if slices.Contains(cleared, f.Hardware.ID) {
 			x.Answer.Faults.Cleared = append(x.Answer.Faults.Cleared, f.Hardware.ID)
 		}

@@ -14,6 +14,8 @@ const (
 	maxMachines = 100              // in one entry of the log
 	changeGap   = 15 * time.Second // between two entries for one machine, which root on its node could else send freely
 
+	actionableFormat = 19 // has fleet.Fault.Actionable
+
 	// A part needs a person if it fails in one more boot after maxReboots within repeatWindow. That ends the repairs of a
 	// machine that fails only under load.
 	maxReboots   = 2
@@ -45,6 +47,9 @@ func (r *Recorder) Changes(
 			continue
 		}
 		if change := r.changeOf(name, b, record, now); len(change.Found)+len(change.Ended) > 0 {
+			for i, f := range change.Found {
+				change.Found[i].Actionable = f.Actionable && state.Format() >= actionableFormat
+			}
 			c.Machines = append(c.Machines, change)
 		}
 	}
@@ -92,7 +97,7 @@ func (r *Recorder) followLinks(
 func (r *Recorder) changeOf(node string, b fleet.Boot, record fleet.FaultRecord, now time.Time) fleet.FaultChange {
 	change := fleet.FaultChange{MAC: b.MAC, Boot: b.ID}
 	room := fleet.MaxStoredFaults
-	for _, f := range open(record) {
+	for _, f := range hwfault.OpenFaults(record) {
 		if slices.Contains(b.EndedFaults, f.Hardware.ID) {
 			change.Ended = append(change.Ended, f.Hardware.ID)
 		} else {

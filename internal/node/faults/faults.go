@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -78,6 +79,30 @@ func KeepUnread(found []Finding, known []fleet.Fault) []Finding {
 // Same reports whether two faults are one. A missing mount is the same as the failure of its unit.
 func Same(a, b fleet.Fault) bool {
 	return a.Kind == b.Kind && a.Name == b.Name && a.Hardware.Code == b.Hardware.Code || isUnitOf(a, b) || isUnitOf(b, a)
+}
+
+// BreaksJobs reports whether a fault is of a kind for which controllers quarantine a node by default.
+func BreaksJobs(f fleet.Fault) bool {
+	return f.Kind == fleet.FaultMount || f.Kind == fleet.FaultHardware
+}
+
+// Verdict returns why a node is quarantined for some faults, and what to do. It is "" if there are none.
+func Verdict(node string, faults []fleet.Fault) string {
+	if len(faults) == 0 {
+		return ""
+	}
+	more := ""
+	if len(faults) > 1 {
+		more = fmt.Sprintf(" (and %d more)", len(faults)-1)
+	}
+	switch faults[0].Hardware.Class {
+	case fleet.ClassReboot:
+		return fmt.Sprintf("%s%s; a full reboot may cure it; samara node faults %s", faults[0], more, node)
+	case fleet.ClassPerson:
+		return fmt.Sprintf("%s%s; repair it, or clear the fault: samara node faults %s --clear", faults[0], more, node)
+	}
+	return fmt.Sprintf("%s%s; repair it, or let the node take jobs: samara node set %s --on-fault report",
+		faults[0], more, node)
 }
 
 // IsHarmless reports whether the failure of a unit is no fault of the node.

@@ -24,10 +24,28 @@ const (
 	manyLinks = 8 // nodes, as for those that die together
 )
 
-// IsEnforced reports whether a cluster has the switch hardware_faults on.
-func IsEnforced(state fleet.State) bool {
-	on := state.Services().HardwareFaults
-	return on != nil && *on
+// IsEnforced reports whether the stored and the reported faults of a node's hardware count for on_fault and for
+// operations. They do, unless all are from before the upgrade of a cluster in which none counted.
+func IsEnforced(state fleet.State, n fleet.Node, reported ...fleet.Fault) bool {
+	faults := slices.Concat(OpenFaults(state.FaultsOf(n)), reported)
+	counted := state.Services().HardwareFaults
+	return counted != nil && *counted || len(faults) == 0 ||
+		slices.ContainsFunc(faults, func(f fleet.Fault) bool { return f.Actionable })
+}
+
+// OpenFaults returns the faults in the record of a machine that have not ended.
+func OpenFaults(r fleet.FaultRecord) (faults []fleet.Fault) {
+	for _, f := range r.Faults {
+		if f.IsOpen() {
+			faults = append(faults, f.Fault)
+		}
+	}
+	return faults
+}
+
+// MayBeTuning reports whether an agent may have taken changes of a port's settings for a fault.
+func MayBeTuning(f fleet.Fault, agent fleet.HealthReport) bool {
+	return f.Hardware.Code == codeLinkFlapping && !agent.CountsLinkLosses
 }
 
 // FaultsOf returns the faults of hardware that a boot has reported, also those that are only reported.

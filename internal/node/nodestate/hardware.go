@@ -28,7 +28,7 @@ func (f nodeObservation) isDefective() bool {
 	state := f.placeholders.state
 	needsPerson := func(fault fleet.Fault) bool { return fault.Hardware.Class == fleet.ClassPerson }
 	return (hwfault.NeedsPerson(state.FaultsOf(f.node)) || slices.ContainsFunc(f.boot.Faults, needsPerson)) &&
-		hwfault.IsEnforced(state) && f.healthPolicy().Quarantine
+		hwfault.IsEnforced(state, f.node, hwfault.FaultsOf(f.boot)...) && f.healthPolicy().Quarantine
 }
 
 // groupLinks replaces the conditions LinkFailing by one FabricDown for each node, if many nodes have them. Otherwise

@@ -40,6 +40,8 @@ func TestConditionsOfHardware(t *testing.T) {
 
 func TestANodeIsDefectiveOnlyIfItsFaultQuarantinesIt(t *testing.T) {
 	lasting := hardwareFault(fleet.ClassPerson, 0)
+	actionable := lasting
+	actionable.Actionable = true
 	switchOn := func(s *scene) { s.services.HardwareFaults = new(true) }
 	quarantines := func(s *scene) { s.node.OnFault = fleet.FaultsQuarantine }
 	counts := func(s *scene) { s.boot.Faults = []fleet.Fault{lasting} }
@@ -47,11 +49,12 @@ func TestANodeIsDefectiveOnlyIfItsFaultQuarantinesIt(t *testing.T) {
 		change func(*scene)
 		want   bool
 	}{
-		"reported":           {allOf(switchOn, quarantines, counts), true},
-		"stored":             {allOf(switchOn, quarantines, stored(lasting), dead), true},
-		"curable":            {allOf(switchOn, quarantines, stored(hardwareFault(fleet.ClassReboot, 0))), false},
-		"without the switch": {allOf(quarantines, stored(lasting), dead), false},
-		"without on_fault":   {allOf(switchOn, stored(lasting), dead), false},
+		"reported":          {allOf(switchOn, quarantines, counts), true},
+		"stored":            {allOf(switchOn, quarantines, stored(lasting), dead), true},
+		"curable":           {allOf(switchOn, quarantines, stored(hardwareFault(fleet.ClassReboot, 0))), false},
+		"never counted":     {allOf(quarantines, stored(lasting), dead), false},
+		"since the upgrade": {allOf(quarantines, stored(actionable), dead), true},
+		"without on_fault":  {allOf(switchOn, stored(lasting), dead), false},
 	} {
 		if o, _ := observeScene(t, c.change); o.Sum(o.state.ResolveAll()).Defective["n1"] != c.want {
 			t.Errorf("%s: want it defective: %t", name, c.want)

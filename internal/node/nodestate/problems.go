@@ -180,7 +180,9 @@ func (f nodeObservation) drainFailure() string {
 	if strings.HasPrefix(f.boot.Failure, "drain: ") { // as all agents report it
 		return f.boot.Failure
 	}
-	if n, err := f.placeholders.state.Resolve(f.node.Name); err == nil && n.Drain != "" && f.healthPolicy().Drain == "" {
+	state := f.placeholders.state
+	n, _ := state.Node(f.node.Name)
+	if state.DrainingOf(n).Drain != "" && f.healthPolicy().Drain == "" && !f.boot.Health.ByDefault {
 		return "a quarantine runs the drain command only with the setting on_fault or check_interval: " +
 			"samara node set " + n.Name + " --on-fault quarantine"
 	}
@@ -308,6 +310,7 @@ type Summary struct {
 
 	OffBaseline map[string]bool // the nodes that are quarantined because they differ from their baselines
 	Defective   map[string]bool // the nodes that a fault of hardware keeps in quarantine until a person acts
+	ByDefault   map[string]bool // the nodes that controllers have chosen to quarantine for their faults
 
 	// ToDrain are the nodes that were quarantined after they got ready, each with why its drain command fails, if it does.
 	ToDrain map[string]Reason
@@ -368,7 +371,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 	s.OffBaseline, s.ToDrain, s.Offers = map[string]bool{}, map[string]Reason{}, map[string]Offer{}
 	baselines, limitsAge := o.inventory.Assess(), o.state.Limits().OutdatedAfter != ""
 	var restarted []restart
-	s.Defective = map[string]bool{}
+	s.Defective, s.ByDefault = map[string]bool{}, map[string]bool{}
 	withPorts := 0
 	for n := range nodes {
 		f := o.ofNode(n)
@@ -420,6 +423,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		}
 		if d.state == StateQuarantined && f.boot.Health.Mismatch {
 			s.OffBaseline[n.Name] = true
+		}
+		if d.state == StateQuarantined && f.boot.Health.ByDefault {
+			s.ByDefault[n.Name] = true
 		}
 		if d.state == StateQuarantined && f.boot.Reached(fleet.PhaseReady) {
 			s.ToDrain[n.Name] = QuotedReason(f.node, f.drainFailure())

@@ -52,6 +52,45 @@ func (j *Journal) HardwareFaults() map[string]fleet.Boot {
 	return boots
 }
 
+// KnownFaults returns the faults and the notices of a node, from its newest run back to the last one that has compared
+// its machine. byDefault is fleet.HealthReport.ByDefault of that one.
+func (j *Journal) KnownFaults(node string) (known []fleet.Fault, byDefault bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	runs := j.recordOf(node).sinceCompared()
+	for i := range slices.Backward(runs) {
+		known = slices.Concat(known, runs[i].Boot.Faults, runs[i].Boot.Notices)
+	}
+	return known, len(runs) > 0 && runs[0].Boot.Health.ByDefault
+}
+
+// Broken returns the present boots of the nodes whose last comparison has found a fault that breaks jobs. Each has the
+// faults and the health of that comparison, which may be from an earlier boot.
+func (j *Journal) Broken() map[string]fleet.Boot {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	boots, now := map[string]fleet.Boot{}, j.now()
+	for node, r := range j.records {
+		runs := r.sinceCompared()
+		if len(runs) > 0 && runs[0].Boot.Health.Compared && slices.ContainsFunc(runs[0].Boot.Faults, faults.BreaksJobs) {
+			b := j.presentOf(node, now)
+			b.Faults, b.Health = slices.Clone(runs[0].Boot.Faults), runs[0].Boot.Health
+			boots[node] = b
+		}
+	}
+	return boots
+}
+
+// sinceCompared returns the runs from the last one on that has compared its machine, or all if none has.
+func (f *facts) sinceCompared() []heldRun {
+	for i := len(f.runs) - 1; i > 0; i-- {
+		if f.runs[i].Boot.Health.Compared {
+			return f.runs[i:]
+		}
+	}
+	return f.runs
+}
+
 // lastFaults returns the faults of the newest of the runs whose faults are known.
 func lastFaults(runs []heldRun) []fleet.Fault {
 	for i := range slices.Backward(runs) {

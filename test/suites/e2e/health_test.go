@@ -61,7 +61,7 @@ func TestHealthIsWhatTheNodeHas(t *testing.T) {
 	if err := os.WriteFile(g.Disk, make([]byte, 1<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.mustRun(t, "profile", "add", "default")
+	s.mustRun(t, "profile", "add", "default", "--on-fault", "report")
 	s.mustRun(t, "network", "add", "storage", "--subnet", "10.42.0.0/24", "--dhcp", "off")
 	s.add(t, g, "--profile", "default", "--netdev", "eth0", "--check", "marker=test ! -e /run/broken",
 		"--drain", "echo drain >>/run/commands", "--undrain", "echo undrain >>/run/commands")

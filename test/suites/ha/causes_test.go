@@ -549,16 +549,24 @@ var causes = map[problem.Code]cause{
 			x.fixes(t, "samara power off unsteady", "--yes")
 		}},
 	"node-degraded": {in: nodeScene, node: "homeless",
-		make: bootsWith(func(r *fleet.Report) {
-			r.Faults = []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home", Reason: "not mounted"}}
-		}),
+		make: func(t *testing.T, x *trial) {
+			lost := fleet.Fault{Kind: fleet.FaultMount, Name: "/home", Reason: "not mounted"}
+			x.boot(t, func(r *fleet.Report) { r.Faults = []fleet.Fault{lost} }, "--on-fault", "report")
+		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot homeless --drain", "--yes") }},
 	"hardware-fault": {in: nodeScene, node: "worn",
-		make: bootsWith(func(r *fleet.Report) { r.Faults = []fleet.Fault{badDIMM("a.1", "D2")} }),
+		make: func(t *testing.T, x *trial) { x.boot(t, losesDIMM, "--on-fault", "report") },
 		fix: func(t *testing.T, x *trial) {
 			x.shows(t, "1 UE on A2", x.fourth.suggested(t, x.said, "samara node faults worn --evidence"))
 			x.fixes(t, "samara node faults worn --clear")
 		}},
+	"quarantine-limit": {in: nodeScene, node: "broken2",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "profile", "add", "pair")
+			x.other("broken1").boot(t, losesDIMM, "--profile", "pair")
+			x.boot(t, losesDIMM, "--profile", "pair")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node set broken2 --on-fault quarantine") }},
 	"fabric-failing": {in: nodeScene, node: "linked1",
 		make: func(t *testing.T, x *trial) {
 			one, other := x.boot(t, lostLink), x.other("linked2").boot(t, lostLink)

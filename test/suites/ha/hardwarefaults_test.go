@@ -20,6 +20,8 @@ func badDIMM(id, serial string) fleet.Fault {
 	}
 }
 
+func losesDIMM(r *fleet.Report) { r.Faults = []fleet.Fault{badDIMM("a.1", "D2")} }
+
 func lostLink(r *fleet.Report) {
 	link := fleet.HardwareError{ID: "a.1", Code: "link-down", Class: fleet.ClassPerson, Slot: "mlx5_4", Port: 1}
 	r.Notices = []fleet.Fault{{Kind: fleet.FaultHardware, Name: "mlx5_4 port 1", Reason: "is down", Hardware: link}}
@@ -63,8 +65,6 @@ func TestAFaultStaysWithItsMachineAndItsPart(t *testing.T) {
 
 	const warning = "node login will be quarantined for open faults"
 	s.shows(t, warning, []string{"node", "set", "login", "--on-fault", "quarantine"})
-	s.samara(t, "cluster", "set", "--hardware-faults", "off")
-	s.shows(t, warning, []string{"cluster", "set", "--hardware-faults", "on"})
 	s.samara(t, "maintenance", "start", "login", "-m", "DIMMs", "--yes", "--detach")
 	s.shows(t, "login: a fault of their hardware fails", []string{"maintenance", "end", "login", "--dry-run"})
 
