@@ -187,8 +187,8 @@ type Report struct {
 
 	Faults []Fault `json:"faults,omitempty"` // at most MaxFaults; see HealthReport.Compared
 
-	// Notices are the errors of hardware that are only reported, at most MaxFaults. They are no faults, or the switch
-	// hardware_faults is off, or they are faults of links that the leader has not stored.
+	// Notices are the errors of hardware that are only reported, at most MaxFaults. They are no faults, or
+	// FaultOrder.Enforced is off, or they are faults of links that the leader has not stored.
 	Notices []Fault `json:"notices,omitempty"`
 	// EndedFaults are the IDs of the faults in FaultOrder.Open that the machine no longer has.
 	EndedFaults []string `json:"ended_faults,omitempty"`

@@ -47,7 +47,7 @@ type Settings struct {
 
 	Arch string `json:"arch,omitempty" since:"3" suggest:"amd64,arm64" heading:"image" redact:"none" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"`
 
-	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" values:"report,quarantine" heading:"health" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface, a failed unit or failing hardware, or quarantine the node; default: report"`
+	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" values:"report,quarantine" heading:"health" applied:"TestFaultsQuarantineBySetting" doc:"report every fault, or quarantine the node for every fault; default: quarantine for failing hardware or a missing mount, up to a tenth of a profile"`
 	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" heading:"health" redact:"none" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`
 
 	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" suggest:"all,hdd,nvme,ssd,none" default:"none" heading:"scratch" redact:"none" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`

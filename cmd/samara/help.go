@@ -81,7 +81,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 			{"Images", "*-upload pause-* image-hash outdated-after"},
 			{"DNS and time", "dns* *-dns-forward remove-dns-record controller-time"},
 			{"New machines and BMCs", "switch-ports bmc-check bmc-write bios-write"},
-			{"Power and repairs", "max-starting hardware-faults repair-*"},
+			{"Power and repairs", "max-starting repair-*"},
 			{"Dashboard", "dashboard-lock"},
 		}
 	case "samara sso set":

@@ -116,7 +116,8 @@ func (h ConfigHandler) configuration(ctx context.Context, r *Request, _ None) (C
 	}
 	cluster, _ := state.Cluster()
 	c := Configuration{Revision: state.Revision(), Nodes: []fleet.Node{}, Profiles: []fleet.Profile{}, Networks: []fleet.Network{}, Cluster: cluster.Settings()}
-	var passwords []string // of a BIOS; earlier clients would take them for those of BMCs in c.Secrets
+	c.Cluster.HardwareFaults = nil // it is no setting any more
+	var passwords []string         // of a BIOS; earlier clients would take them for those of BMCs in c.Secrets
 	secrets := func(o fleet.Object) {
 		ref := o.Ref()
 		for _, field := range nodestate.SecretsOf(*o.Settings()) {

@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/controller/overlays"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
@@ -90,6 +91,7 @@ func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 		keys:     keys,
 		peers:    new(peers),
 		overlays: overlays.New(overlays.Config{State: get, Blobs: blobs, SealKey: keys.sealKey, Addresses: noAddresses}),
+		view:     new(monitor.View),
 	}
 	a := &agents.Service{
 		State:            get,

@@ -109,7 +109,7 @@ func newCluster(o InitOptions, sealKey []byte, own keyPair, now time.Time) (flee
 		OverlayVersion: fleet.OverlayVersion,
 		DisksEnabled:   true,
 		Services: fleet.Services{
-			SwitchPorts: fleet.SwitchPortsConfirm, BMCWrite: new(true), BMCCheck: new(true), HardwareFaults: new(true),
+			SwitchPorts: fleet.SwitchPortsConfirm, BMCWrite: new(true), BMCCheck: new(true),
 		},
 		AuthorizedKeys: o.AuthorizedKeys,
 		Controllers:    []fleet.Controller{{ID: o.ID, Address: o.Address, Ports: o.Ports, Key: own.digest}},

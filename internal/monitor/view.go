@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/node/pending"
+	"github.com/samara-hpc/samara/internal/node/quarantine"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -36,6 +37,8 @@ type Journal interface {
 	// Present and WarningsOf return what Latest and Warnings have of one node.
 	Present(node string) fleet.Boot
 	WarningsOf(node string) []fleet.Warning
+	// Broken returns the boots of the nodes that have a fault that breaks jobs.
+	Broken() map[string]fleet.Boot
 	// Runs reports whether the machine of a node may be running or booting.
 	Runs(node string) bool
 	// PrecedenceOf tells whether a user has switched a node off since the start of an operation.
@@ -86,6 +89,8 @@ type Sources struct {
 // It caches by revision, so its methods take only states that the replica has had. AsBooted is the exception.
 type View struct {
 	Journal
+	Quarantines quarantine.Chooser // Step keeps it up to date
+
 	from Sources
 
 	roster   memo.Last[fleet.Revision, nodestate.Roster]

@@ -81,7 +81,7 @@ func maintenanceEndKind() Kind {
 			}
 			needsPerson := func(node string) bool {
 				n, _ := c.State.Node(node)
-				return hwfault.IsEnforced(c.State) && hwfault.NeedsPerson(c.State.FaultsOf(n))
+				return hwfault.IsEnforced(c.State, n) && hwfault.NeedsPerson(c.State.FaultsOf(n))
 			}
 			return slices.Concat(
 				warnOf(nodes, isUndrained, "not drained yet, so their maintenance ends without a reboot and without checks"),

@@ -56,7 +56,6 @@ const (
 	reportChanges       check = "the report of an operation that has ended is not frozen"
 	revertWrong         check = "a revert keeps a typo, or changes something else"
 	faultUntrue         check = "a sound part is called faulty"
-	faultEnforced       check = "a fault of hardware is enforced with its switch off"
 	faultForgotten      check = "a fault that needs a person ends without one"
 	faultNeverEnds      check = "a fault of hardware never ends"
 	defectRepaired      check = "a repair takes a machine that needs a person"

@@ -43,8 +43,8 @@
 // a revert or a rollback. Faults also aim at nodes in their stages. A restore replaces the log with an earlier state,
 // and loses all observations.
 //
-// Four in ten of the seeds with limits also have faults of hardware, and choose on_fault and the switch
-// hardware_faults. One GPU fails under load in each boot, so that each repair seems to succeed. Another may fail once,
+// Four in ten of the seeds with limits also have faults of hardware, and choose on_fault.
+// One GPU fails under load in each boot, so that each repair seems to succeed. Another may fail once,
 // a DIMM may have an uncorrected error, a program may cause Xids, one link may go down, and a switch may go down or
 // flap. Most of these seeds allow 100 repairs a day, and half of them have few other faults and operations. The
 // operator ends a fault that needs a person by a new part or by clearing it, and clears none that must end by itself.

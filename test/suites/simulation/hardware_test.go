@@ -65,7 +65,7 @@ func (w *world) chooseHardware(seed uint64) {
 	if rand.New(rand.NewPCG(seed, 1)).Float64() >= 0.4 {
 		return
 	}
-	w.site.hardware, w.site.enforced, w.site.quarantines = true, w.chance(0.85), w.chance(0.85)
+	w.site.hardware, w.site.quarantines = true, w.chance(0.85)
 	w.scenario.quiet = w.chance(0.5)
 	if w.scenario.quiet {
 		w.scenario.spite = 0

@@ -27,7 +27,7 @@ type faultHistory struct {
 }
 
 // quarantinesForParts reports whether faults of hardware take the machines of a site out of service.
-func (s site) quarantinesForParts() bool { return s.enforced && s.quarantines }
+func (s site) quarantinesForParts() bool { return s.quarantines }
 
 // hasFault reports whether the part in a slot may count as faulty in a boot, unless a person has cleared that.
 func (m *machine) hasFault(b *boot, slot string) bool {
@@ -56,9 +56,6 @@ func (m *machine) checkFindings(b *boot) {
 	}
 	for _, f := range b.findings.Faults {
 		m.reportedFaults = append(m.reportedFaults, f.String())
-		if !w.site.enforced {
-			w.fail(faultEnforced, "%s acts on this: %s", b.id, f)
-		}
 		if f.Hardware.Port > 0 && !m.linkStored {
 			w.fail(fabricIgnored, "%s acts on this before the leader has judged it: %s", b.id, f)
 		}

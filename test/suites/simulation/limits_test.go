@@ -18,7 +18,6 @@ type site struct {
 	repair      fleet.RepairLimits
 
 	hardware    bool // it fails, and agents watch it
-	enforced    bool // the switch hardware_faults
 	quarantines bool // the setting on_fault
 }
 

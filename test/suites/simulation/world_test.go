@@ -167,9 +167,7 @@ func (w *world) configure() {
 	}
 	var settings fleet.ClusterSettings
 	settings.BIOSWrite = new(true)
-	if w.site.enforced {
-		settings.HardwareFaults = new(true)
-	}
+	settings.HardwareFaults = new(true) // as 0.4.0 has stored it: no controller here marks faults as actionable
 	settings.Limits = fleet.Limits{MaxStarting: w.site.clusterPace, Repair: w.site.repair}
 	network := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.0.0.0/24"), DHCP: fleet.DHCPFull}
 	for _, c := range []fleet.Command{
