@@ -2,9 +2,11 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
@@ -318,6 +320,9 @@ func decode(r *Request, to any) (err error) {
 	text, err := io.ReadAll(r.Body)
 	if err == nil {
 		err = jsonv2.Unmarshal(text, to, options)
+	}
+	if r.strict && errors.As(err, new(*json.SyntaxError)) { // this error says where, and names a repeated key
+		err = cmp.Or(jsontext.NewDecoder(bytes.NewReader(text)).SkipValue(), err)
 	}
 	if v, ok := to.(validator); ok && err == nil {
 		return v.validate(r)

@@ -181,7 +181,7 @@ func TestBadRequests(t *testing.T) {
 		status           int
 		says             string
 	}{
-		"no JSON":             {"/v1/config", jsonType, "{", 400, "unexpected end"},
+		"no JSON":             {"/v1/config", jsonType, "{", 400, "unexpected EOF"},
 		"two values":          {"/v1/config", jsonType, "{} {}", 400, "after top-level value"},
 		"an unknown field":    {"/v1/config", jsonType, `{"puts":[{"node":{"name":"n2","colour":"red"}}]}`, 400, "colour"},
 		"a form":              {"/v1/config", "text/plain", "{}", 400, "Content-Type"},

@@ -30,7 +30,7 @@ func TestAChangeThatIsNotUnderstoodIsRefused(t *testing.T) {
 		{patch + "?dry_run=true", deletion, "want 1"},
 		{patch + "?dry_run=1%", deletion, "invalid URL escape"},
 		{patch + "?if=1;why=x", deletion, "semicolon"},
-		{patch, `{"kind":"node","select":"n2","select":"n1","delete":true}`, "duplicate"},
+		{patch, `{"kind":"node","select":"n2","select":"n1","delete":true}`, `name \"select\"`},
 		{patch, `{"kind":"node","select":"n1","delete":false,"Delete":true}`, "unknown field"},
 		{patch, `{"kind":"node","select":"n1","set":[{"field":"rack","value":"a","value":"b"}]}`, "duplicate"},
 		{patch, `{"kind":"node","select":"n1","set":[{"field":"comment","value":"` + "\xff" + `"}]}`, "UTF-8"},
