@@ -70,6 +70,7 @@ func (h *head) power(t *testing.T) {
 	out, _ = h.Command("power", "cycle", "p1", "--yes").CombinedOutput()
 	bmc.Allow("On", "ForceOff", "GracefulShutdown", "PowerCycle")
 	h.try(t, string(out), "samara power on p1")
+	h.cyclesOnce(t, bmc)
 	h.samara(t, "power", "off", "p1", "--yes")
 	h.samara(t, "node", "unset", "p1", "--netboot")
 	var off api.NodeView
@@ -109,6 +110,24 @@ func (h *head) power(t *testing.T) {
 	for line := range strings.Lines(string(log)) {
 		if strings.Contains(strings.ReplaceAll(line, " secret /", ""), "secret") { // but for changes of secret files
 			t.Errorf("the controller's log has the BMC's password: %s", line)
+		}
+	}
+}
+
+// cyclesOnce sends the request of one plan twice.
+func (h *head) cyclesOnce(t *testing.T, bmc *redfish.Server) {
+	c := h.Client()
+	defer c.Close()
+	plan, err := api.PlanPower.Call(t.Context(), c, api.PowerPlanRequest{Select: "p1", Action: "cycle"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bmc.Resets = nil
+	request := api.PowerRequest{Nodes: []string{"p1"}, Action: plan.Action, Boots: plan.Boots}
+	for _, want := range []string{"on", "restarted"} {
+		got, err := c.Power(t.Context(), request, func(api.Progress) {})
+		if err != nil || string(got[0].State) != want || len(bmc.Resets) != 1 {
+			t.Errorf("got %+v, %v, and the resets %q; want %s, and one reset", got, err, bmc.Resets, want)
 		}
 	}
 }
