@@ -34,8 +34,9 @@ Or import one FILE, or - for standard input, as PATH on the nodes. The other
 files of the overlay stay. PATH defaults to FILE if that is an absolute path.
 
 A new file belongs to root. It has its mode on disk, except that only its owner
-can write it. A file that the overlay has keeps its owner, and a mode other than
-the default; change them with "samara overlay chown" and "samara overlay chmod".
+can write it. If it is a template that reads a secret, only its owner can read it
+too. A file that the overlay has keeps its owner, and a mode other than the
+default; change them with "samara overlay chown" and "samara overlay chmod".
 A directory that the image has keeps its mode and owner.
 
 Files that end with .ww are templates. A file may have 16 MiB, a template 1 MiB,

@@ -159,7 +159,8 @@ func EncodeOverlay(o OverlayAttributes) []byte {
 		}
 	}
 	e.line("# The files of this overlay are in rootfs. Unless they are listed here, they belong to root")
-	e.line("# and have the mode 0644, or 0755 if they are executable.")
+	e.line("# and have the mode 0644, or 0755 if they are executable. Only root can read a new")
+	e.line("# template that reads a secret.")
 	text("comment", o.Comment)
 	text("on_change", o.OnChange)
 	text("warewulf", o.Warewulf)

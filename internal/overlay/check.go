@@ -31,6 +31,8 @@ type Failure struct {
 	Secret bool `json:"-"`
 	// Flaw means that the rules for images have found it, in the node's image with its overlays.
 	Flaw bool `json:"-"`
+	// Exposes means that all users of the node can read a secret in the template's files.
+	Exposes bool `json:"-"`
 }
 
 // A Level is how much a Failure harms a node.
@@ -131,6 +133,9 @@ func (r *Renderer) check(n fleet.Node, of *root, only []string) (_ []*Failure, e
 			}
 			for _, n := range result.notes {
 				add(&Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: n.text, Level: n.level})
+			}
+			if result.open {
+				add(exposure(node, o.Name, f))
 			}
 			shape = append(shape, result.shape[:keyDigest]...)
 		}

@@ -133,9 +133,6 @@ func (c *renderContext) secretBytes(name string) string {
 		c.addNote(note{c.noSecret(secretPath(name)), Waiting})
 	case len(content) == 0:
 		c.refuse("the secret file " + secretPath(name) + " is empty")
-	case c.public:
-		c.warn(fmt.Sprintf("every user of a node can read the secret file %s; samara overlay chmod %s %s 0400",
-			secretPath(name), c.overlay, phrase.ShellPath(c.source)))
 	}
 	return string(content)
 }

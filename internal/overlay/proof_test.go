@@ -113,7 +113,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			want:  []string{"warning n1: overlay site: x.ww includes nothing: there is no secret file /etc/warewulf/baner"},
 		},
 		"a required secret": {files: files{"/x.ww": `{{ Secret "baner" }}`}, want: []string{"mean /etc/warewulf/banner?"}},
-		"a readable secret": {files: files{"/x.ww": `{{ Secret "banner" }}`}, want: []string{"every user of a node"}},
+		"a readable secret": {files: files{"/x.ww": `{{ Include "banner" }}`}, want: []string{"all users can read"}},
 		"a mistyped image":  {files: files{"/x.ww": `{{ IncludeFrom "debain" "/x" }}`}, want: []string{"mean debian?"}},
 		"an image's file":   {files: files{"/x.ww": `{{ IncludeFrom "debian" "/x" }}`}, want: []string{"has no file /x"}},
 		"unknown owners": {

@@ -94,6 +94,7 @@ type renderedTemplate struct {
 	read    []inputSet                 // the inputs that executions have read
 	results map[string]*templateResult // by root.appendKey
 	round   int                        // in which it was last used
+	secrets SecretUse                  // zero if it comes with Samara
 }
 
 // A templateResult is what a template made of certain values of the inputs that it read.
@@ -102,6 +103,7 @@ type templateResult struct {
 	notes  []note
 	shape  fleet.Digest // see shapeOf
 	secret bool         // the template has read a secret
+	open   bool         // all users can read that secret, and nobody has chosen that
 	size   int          // of the contents
 	err    error
 	round  int
@@ -331,6 +333,9 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 		}
 		t = &renderedTemplate{results: map[string]*templateResult{}}
 		t.compiled, t.err = compile(path.Base(f.Path), string(content), id.release)
+		if !o.shipped[f.Path] {
+			t.secrets = SecretUseOf(f, content)
+		}
 		r.templates[id] = t
 	}
 	if t.round = r.round; t.err != nil {
@@ -348,7 +353,6 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	}
 	of.read, of.notes, of.overlay, of.source, of.changed = 0, nil, o.Name, f.Path, o.Changed
 	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
-	of.public = withOwner(fleet.NodeFile{}, f).Mode&0o004 != 0
 	of.started, of.guessed = cpuTime(), false
 	r.executing.Store(&execution{of.node.id, o.Name, f.Path, of.started, r.site.scaled(maxFunction)})
 	r.announce(of.node.id, o.Name, f.Path)
@@ -363,8 +367,11 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	if errors.As(err, new(*MissingFile)) || errors.Is(err, fleet.ErrUnavailable) {
 		return result
 	}
+	mayExpose := result.secret && t.secrets.Any() && IsUnchosen(o.Overlay, f.Mode)
 	for i := range files {
 		files[i] = withOwner(files[i], f)
+		files[i].Mode = t.secrets.modeOf(o.Overlay, f, files[i])
+		result.open = result.open || mayExpose && isExposed(o.Overlay, files[i])
 		files[i].Secret = result.secret
 		if len(files[i].Content) > 0 {
 			files[i].Digest = sha256.Sum256(files[i].Content)

@@ -158,7 +158,6 @@ type root struct {
 	overlay string
 	source  string // path of the template
 	shipped bool   // the template comes with Samara
-	public  bool   // all users of the node may read its files
 	changed time.Time
 	started time.Duration // cpuTime at the start of the template
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -61,7 +62,12 @@ func (c Checker) proveFiles(ctx context.Context, change rules.Change) (warnings 
 		return nil, fmt.Errorf("%w: nothing was changed, since the files of nodes could not be checked: %w",
 			fleet.ErrUnavailable, err)
 	}
+	var harms []fleet.Harm
 	for _, f := range overlay.Findings(failures) {
+		if f.Exposes { // the status names it
+			harms = append(harms, c.exposedSecret(change, f)...)
+			continue
+		}
 		// Nodes may get an overlay before its secret is set, as they do from an export. A rollback and an import bring
 		// what a site has lived with. The status lists both afterwards.
 		wrong := f.Level == overlay.Wrong || f.Level == overlay.Waiting && !change.ChangesNodes()
@@ -70,7 +76,23 @@ func (c Checker) proveFiles(ctx context.Context, change rules.Change) (warnings 
 		}
 		warnings = append(warnings, f.String())
 	}
-	return limitFileWarnings(warnings), nil
+	return limitFileWarnings(warnings), harm.Err(harms...)
+}
+
+// exposedSecret returns a harm if a change opens a template with a secret to all users without choosing a mode. That
+// happens if it undoes a chmod, or puts a whole overlay, whose contents the controller does not look at.
+func (c Checker) exposedSecret(change rules.Change, f overlay.Finding) []fleet.Harm {
+	before, _ := change.Before.Overlay(f.Overlay)
+	after, _ := change.After.Overlay(f.Overlay)
+	old, existed := before.File(f.Path)
+	now, _ := after.File(f.Path)
+	undoes, wasPrivate := c.Restores || c.Reverts, old.Mode != 0 && old.Mode&0o004 == 0
+	opens := wasPrivate && (undoes || now.Mode == 0) || !existed && !undoes && now.Mode == 0
+	if !opens || change.Edit.Import {
+		return nil
+	}
+	return []fleet.Harm{harm.New(fleet.HarmExposeSecrets, []string{f.Overlay + ":" + f.Path},
+		"all users of %s can read the secret in %s of overlay %s", fleet.FoldNames(f.Nodes), f.Path, f.Overlay)}
 }
 
 // proveHeldFiles is proveFiles for a change of secrets, and for the held nodes among its nodes. They get the present

@@ -114,7 +114,7 @@ func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysC
 		options.StoreContents = upload.Store
 	}
 	edit := func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		return overlaysEdit(state, all, files, contents)
+		return o.overlaysEdit(state, all, files, contents)
 	}
 	done, err := o.changer.ChangeConfig(ctx, r, options, edit)
 	upload.End(err)
@@ -151,7 +151,7 @@ func hashContents(state fleet.State, all api.OverlaysChange) (map[string][]fleet
 }
 
 // overlaysEdit returns the edit that makes a change in a state. files are those of the change, with their digests.
-func overlaysEdit(
+func (o *Service) overlaysEdit(
 	state fleet.State, all api.OverlaysChange, files map[string][]fleet.OverlayFile, brought fileContents,
 ) (fleet.Edit, []fleet.Condition, error) {
 	edit := all.Edit
@@ -174,7 +174,11 @@ func overlaysEdit(
 				return fleet.Edit{}, nil, overlaydir.Refusal(name, f.Path, err)
 			}
 		}
-		own, err := changedOverlay(state, name, all.Overlays[name], files[name])
+		changed := files[name]
+		if !edit.Import { // nodes are to get what they had from Warewulf
+			changed = o.withPrivateModes(state, name, changed, brought)
+		}
+		own, err := changedOverlay(state, name, all.Overlays[name], changed)
 		if err != nil {
 			return fleet.Edit{}, nil, err
 		}

@@ -192,6 +192,16 @@ func filesWrong(f Facts) (all []finding) {
 	return all
 }
 
+func secretReadable(f Facts) (all []finding) {
+	for _, one := range f.Survey.Files {
+		if one.Exposes {
+			const fix = "run one of the two commands; if users must not have seen the secret, replace it too"
+			all = append(all, report(one.Overlay, nodeRange+": "+one.What(), fix).of(one.Nodes)...)
+		}
+	}
+	return all
+}
+
 // ofFiles returns the findings of one failure of an overlay.
 func ofFiles(prefix string, f overlay.Finding) []finding {
 	fix := "correct the overlay or the setting that is named"

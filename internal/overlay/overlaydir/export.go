@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // An Export is a configuration with its overlays.
@@ -89,7 +90,8 @@ func (x Export) addOverlay(outputs map[string]output, o fleet.Overlay) error {
 			if err != nil {
 				return fmt.Errorf("%s: %w", f.Path, err)
 			}
-			if outputs[path.Join(dir, name)] = out; f.Mode == fileMode || f.Mode == executableMode {
+			outputs[path.Join(dir, name)] = out
+			if (f.Mode == fileMode || f.Mode == executableMode) && !overlay.SecretUseOf(f, out.content).Any() {
 				a.Mode = 0
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // Options say which attributes on disk are meant for nodes. They replace those that the overlay has.
@@ -112,8 +113,8 @@ type importer struct {
 //
 // A file that the overlay has keeps its owner, its extended attributes, and its mode if that is set. A new file belongs
 // to root. It has its mode on disk, except that only its owner may write it; 0644 is stored as no mode, so that the
-// file goes on following the disk. A directory is stored only if nodes would not make it by themselves, and then as
-// implicit.
+// file goes on following the disk. A new template that reads a secret is private, whatever the umask was. A directory
+// is stored only if nodes would not make it by themselves, and then as implicit.
 func (t *Tree) Import(present fleet.Overlay, o Options) (files []File, warnings []string) {
 	i := importer{Options: o, tree: t, present: present, legacy: findLegacyImport(present, t), notes: notes{}}
 	i.umask = umaskOf(mapEntries(t.entries))
@@ -203,8 +204,9 @@ func (i *importer) mode(e entry, old fleet.OverlayFile, known bool) fleet.Permis
 	if i.Modes {
 		return mode
 	}
+	hasSecret := overlay.SecretUseOf(e.OverlayFile, e.Content).Any()
 	if known && old.Mode != 0 {
-		if (mode^old.Mode)&readOrExec&^i.umask != 0 {
+		if (mode^old.Mode)&readOrExec&^i.umask != 0 && !(hasSecret && old.Mode&othersRead == 0) {
 			i.notes.add(noteKept, fmt.Sprintf("%s (%s, not %s)", e.Path, old.Mode, e.Mode))
 		}
 		return old.Mode
@@ -215,11 +217,11 @@ func (i *importer) mode(e entry, old fleet.OverlayFile, known bool) fleet.Permis
 			mode |= executableMode
 		}
 	}
+	if hasSecret && (!known || mode&^sharedWrite != fileMode) { // otherwise the controller compares the versions
+		return overlay.Private(mode)
+	}
 	if !known && mode&sharedWrite != 0 {
 		i.notes.add(noteWritable, e.Path)
-	}
-	if mode&othersRead == 0 {
-		i.notes.add(notePrivate, e.Path)
 	}
 	if mode &^= sharedWrite; mode == fileMode {
 		return 0
@@ -293,7 +295,6 @@ const (
 		"import with --modes, or: samara overlay chmod %[2]s PATH MODE"
 	noteUmask    note = "still readable by all users of nodes, though not on this disk: %[1]s" + chmodHint
 	noteWritable note = "on nodes only the owner can write: %[1]s" + chmodHint
-	notePrivate  note = "other users of nodes cannot read: %[1]s" + chmodHint
 	noteImplicit note = "where the image has these directories, it decides on their mode and owner: %[1]s" + chmodHint
 	noteCured    note = "no longer with the mode or owner that an earlier import took from the disk: %[1]s"
 	noteNotCured note = "these directories replace the mode and owner that they have in the image: %[1]s; " +

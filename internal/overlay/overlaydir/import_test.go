@@ -75,7 +75,7 @@ func TestImportDecidesOnModesAndOwners(t *testing.T) {
 			want: "/etc/a/x -, /etc/y 0755", says: "belong to root: /etc/a/x, /etc/y",
 		},
 		"umask 077 hides no directory, and opens no file": {
-			disk: "/etc/ 0700, /etc/a/ 0700, /etc/a/x 0600", want: "/etc/a/x 0600", says: "cannot read: /etc/a/x",
+			disk: "/etc/ 0700, /etc/a/ 0700, /etc/a/x 0600", want: "/etc/a/x 0600",
 		},
 		"umask 077 does not hide a file that nodes have": {
 			disk: "/etc/ 0700, /etc/x 0600, /etc/y 0700", present: "/etc/x -, /etc/y -",

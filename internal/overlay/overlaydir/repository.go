@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // The names in a directory of configuration:
@@ -171,6 +172,7 @@ func (d *Declared) withAttributes(e entry, a config.FileAttributes) (_ entry, er
 		return e, invalidf("it has the type %s, and %s is something else; remove one of them", a.Type, e.name)
 	}
 	e = asInGit(e)
+	e.modeListed = a.Mode != 0
 	a.Type, a.Size, a.Mode, a.Target = e.Type, e.Size, cmp.Or(a.Mode, e.Mode), cmp.Or(a.Target, e.Target)
 	e.OverlayFile = a.OverlayFile
 	return e, nil
@@ -252,7 +254,15 @@ func load(e entry, old fleet.OverlayFile, reuse bool) (f File, err error) {
 	if f.Type != "" {
 		return f, nil
 	}
-	if f.Content, err = readRegular(e.name, e.OverlayFile); reuse && sha256.Sum256(f.Content) == old.Digest {
+	f.Content, err = readRegular(e.name, e.OverlayFile)
+	switch {
+	case !overlay.SecretUseOf(f.OverlayFile, f.Content).Any():
+	case e.modeListed:
+		f.Mode = e.Mode // for a secret, 0644 is a choice
+	case old.Path == "" || f.Mode != old.Mode:
+		f.Mode = overlay.Private(f.Mode)
+	}
+	if reuse && sha256.Sum256(f.Content) == old.Digest {
 		f.Content, f.Digest, f.Size = nil, old.Digest, old.Size
 	}
 	return f, err
@@ -265,5 +275,5 @@ func (d *Declared) opens(f fleet.OverlayFile, present fleet.Overlay) bool {
 	if old, known := Predecessor(present, f.Path); known && old.Type == "" {
 		before = Mode(old)
 	}
-	return unlisted && f.Type == "" && before&othersRead == 0
+	return unlisted && f.Type == "" && before&othersRead == 0 && Mode(f)&othersRead != 0
 }

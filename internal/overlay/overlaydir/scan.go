@@ -36,7 +36,8 @@ type entry struct {
 	name  string // on disk
 	empty bool   // a directory with nothing in it but files of version control
 
-	lostACL bool
+	lostACL    bool
+	modeListed bool // a file of attributes has its mode
 }
 
 // A Tree is the files of one overlay on disk.

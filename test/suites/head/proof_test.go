@@ -77,8 +77,7 @@ func TestChangesAreProved(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.prints(t, "only a path that ends with .ww", "overlay", "import", source, "extra", "/etc/license", "--dry-run")
-	said = h.samara(t, "overlay", "import", source, "extra", "/etc/license.ww")
-	h.try(t, said, "samara overlay chmod extra /etc/license.ww 0400")
+	h.samara(t, "overlay", "import", source, "extra", "/etc/license.ww")
 	if got := h.samara(t, "overlay", "render", "n2", "/etc/munge/munge.key"); len(got) != 64 {
 		t.Errorf("the key has %d bytes on the node, want 64", len(got))
 	}

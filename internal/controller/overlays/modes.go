@@ -1,0 +1,41 @@
+package overlays
+
+import (
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
+)
+
+// withPrivateModes returns the files of a change, in which templates that read secrets have a private mode unless one
+// was chosen. A template that was stored without one stays so until it reads another secret.
+func (o *Service) withPrivateModes(
+	state fleet.State, name string, files []fleet.OverlayFile, brought fileContents,
+) []fleet.OverlayFile {
+	secretUse := func(f fleet.OverlayFile) overlay.SecretUse {
+		content, isBrought := brought[f.Digest]
+		if !isBrought && f.IsTemplate() && f.Size > 0 {
+			content, _ = o.Content(f.Digest) // no node gets a template whose content is lost
+		}
+		return overlay.SecretUseOf(f, content)
+	}
+	own, _ := state.Overlay(name)
+	present := overlay.Merge(overlay.ShippedIn(state)[name], own)
+	files = slices.Clone(files)
+	for i, f := range files {
+		old, _ := overlaydir.Predecessor(present, f.Path)
+		isInherited := f.Mode == old.Mode && overlay.IsUnchosen(present, f.Mode)
+		if !f.IsTemplate() || f == old || f.Mode != 0 && !isInherited {
+			continue
+		}
+		var known overlay.SecretUse
+		if isInherited {
+			known = secretUse(old)
+		}
+		if secretUse(f).Exceeds(known) {
+			files[i].Mode = overlay.Private(f.Mode)
+		}
+	}
+	return files
+}
