@@ -47,11 +47,12 @@ doctor", even if the controller does not start. The command changes nothing and
 sends the archive nowhere. It needs the role admin.
 
 The secrets that the cluster stores are removed wherever they appear. So are the
-values of your own tags and resources, the arguments of commands, and text that
-has the form of a password or key. The owners of jobs, and the contents of
-overlays and images are left out. Other names, addresses, comments and serial
-numbers stay. A log can hold a secret that Samara does not recognize, so read
-the archive before you publish it.
+values of your own tags and resources, the arguments of commands, BIOS values
+that may be passwords, and text that has the form of a password or key. Comments,
+the messages of changes, the owners of jobs, and the contents of overlays and
+images are left out. Other names, addresses and serial numbers stay. A log can
+hold a secret that Samara does not recognize, so read the archive before you
+publish it.
 
 If a controller is slow, add --pprof while it is. The archive then has profiles
 of the CPU, the heap and the goroutines of all controllers, for go tool pprof.
@@ -65,6 +66,7 @@ contents.`,
 	cmd.Flags().StringVar(&file, "file", "",
 		"`path` of the archive, which is replaced, or - for standard output; default: samara-support-DATE-TIME.tar.gz")
 	cmd.Flags().BoolVar(&b.withBMCs, "bmc", false, "log in to the BMCs of NODES, and add what they answer")
+	cmd.Flags().BoolVar(&b.withComments, "comments", false, "keep comments and the messages of changes and operations")
 	cmd.Flags().DurationVar(&b.pprof.Duration, "pprof", 0,
 		"profile all controllers for this `duration`, from 1s to 1m, and add the profiles")
 	refuseEmpty(cmd, "file")
@@ -121,6 +123,8 @@ type bundle struct {
 	pprof     api.PprofRequest // zero for no profiles
 	progress  *progressBar
 
+	withComments bool
+
 	files    []redact.File
 	profiles []redact.File // they are binary and have no secrets, so they are not redacted
 	missing  []string      // what could not be read, and why
@@ -161,6 +165,9 @@ func (b *bundle) collect(ctx context.Context) (files []redact.File, err error) {
 			return err
 		}
 		b.progress.update(api.Progress{Step: "remove secrets"})
+		if !b.withComments {
+			b.files = redact.WithoutFreeText(b.files)
+		}
 		files, err = api.Redact.Call(ctx, c, api.RedactRequest{Files: b.withNotes()}, func(api.Progress) {})
 		return err
 	})

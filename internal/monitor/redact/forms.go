@@ -37,7 +37,7 @@ var forms = []*regexp.Regexp{
 // longWord matches what could be a key in base64.
 var longWord = regexp.MustCompile(`[\w+/-]{40,}=*`)
 
-// knownSecrets are texts to search for, by their first minSecret bytes.
+// knownSecrets are texts to search for, by their first minSecret bytes. Shorter ones count only as whole words.
 type knownSecrets map[string][]knownSecret
 
 type knownSecret struct {
@@ -46,14 +46,26 @@ type knownSecret struct {
 	least int // bytes at its start by which it is recognized
 }
 
-// remove returns text without the known secrets, and without what has the form of a secret. Both are found in the
-// original text: a secret that is removed first could be a part of the name by which another one is recognized.
-func (known knownSecrets) remove(text string) string {
-	if len(text) < minSecret {
-		return text
+func (known knownSecrets) add(secret knownSecret) {
+	start := secret.text[:min(len(secret.text), minSecret)]
+	known[start] = append(known[start], secret)
+}
+
+// find returns the spans of the known secrets in a text.
+func (known knownSecrets) find(text string) (spans [][]int) {
+	isInWord := func(at int) bool {
+		return at >= 0 && at < len(text) && (unicode.IsLetter(rune(text[at])) || unicode.IsDigit(rune(text[at])))
 	}
-	var spans [][]int
-	for at := 0; at+minSecret <= len(text); at++ {
+	isBorder := func(at int) bool { return !isInWord(at-1) || !isInWord(at) }
+	for at := range len(text) {
+		for end := at + 1; end < at+minSecret && end <= len(text) && isBorder(at); end++ {
+			if isBorder(end) && known[text[at:end]] != nil {
+				spans = append(spans, []int{at, end})
+			}
+		}
+		if at+minSecret > len(text) {
+			continue
+		}
 		for _, secret := range known[text[at:at+minSecret]] {
 			n := 0
 			for n < len(secret.text) && at+n < len(text) && text[at+n] == secret.text[n] {
@@ -63,6 +75,16 @@ func (known knownSecrets) remove(text string) string {
 				spans = append(spans, []int{at + secret.shown, at + n})
 			}
 		}
+	}
+	return spans
+}
+
+// remove returns text without the known secrets, and without what has the form of a secret. Both are found in the
+// original text: a secret that is removed first could be a part of the name by which another one is recognized.
+func (known knownSecrets) remove(text string) string {
+	spans := known.find(text)
+	if len(text) < minSecret {
+		return replaceSpans(text, spans)
 	}
 	for _, form := range forms {
 		for _, match := range form.FindAllStringSubmatchIndex(text, -1) {

@@ -1,6 +1,6 @@
-// Package redact removes secrets from the files of a support bundle.
+// Package redact removes secrets from the files of a support bundle, and masks answers for the lower roles.
 //
-// It has four rules, because each alone misses some secrets:
+// For a bundle it has four rules, because each alone misses some secrets:
 //
 //   - A secret that the cluster stores is removed wherever it appears, for example in the log of a node. A field that
 //     holds one has the type fleet.Secret.
@@ -37,8 +37,8 @@ import (
 // Mark stands in the place of what was removed.
 const Mark = "[removed]"
 
-// minSecret is the length of the shortest secret that is searched for, in bytes. To remove a shorter one, such as
-// "admin", from ordinary text would show the reader what it is.
+// minSecret is the length of the shortest secret that is searched for within words, in bytes. A shorter one is removed
+// only if the cluster stores it, and only as a whole word.
 const minSecret = 6
 
 // A File is a file of a support bundle. If its name ends in .json, its content is one JSON value.
@@ -153,6 +153,15 @@ func (f *finder) keep(in map[string]bool, text string) {
 	}
 }
 
+// keepShort adds a secret that is too short for keep, unless it is a number that any count may be.
+func (f *finder) keepShort(text string) {
+	if text != "" && len(text) < minSecret && (len(text) > 3 || !isAddressOrCount(text)) {
+		for _, form := range quotations(text) {
+			f.secrets[form] = true
+		}
+	}
+}
+
 // addMarked adds the secrets and the commands in a value. isCommand is whether its field is tagged as one.
 func (f *finder) addMarked(v reflect.Value, isCommand bool) {
 	switch kind := v.Kind(); {
@@ -189,6 +198,7 @@ func quotations(text string) []string {
 func (f *finder) addStored(secret []byte) {
 	text := strings.TrimSpace(string(secret))
 	if len(text) < minSecret {
+		f.keepShort(text)
 		return
 	}
 	for _, form := range append(quotations(text), hex.EncodeToString(secret),
@@ -200,6 +210,9 @@ func (f *finder) addStored(secret []byte) {
 	for line := range strings.Lines(text) {
 		if words := splitWords(line); len(words) > 0 {
 			f.keep(f.secrets, strings.TrimSpace(line))
+			if len(words) > 1 && secretKey.MatchString(words[len(words)-2]) {
+				f.keepShort(words[len(words)-1])
+			}
 			if !isURL(line) { // which may end with an ordinary word
 				f.keep(f.words, words[len(words)-1])
 			}
@@ -284,7 +297,9 @@ func isAddressOrCount(text string) bool {
 }
 
 // ordinaryWords are passwords that Samara's own texts use as words. To remove them there would give them away.
-var ordinaryWords = []string{"administrator", "cluster", "default", "password", "redfish", "samara", "secret"}
+var ordinaryWords = []string{
+	"admin", "administrator", "cluster", "default", "password", "redfish", "root", "samara", "secret",
+}
 
 // known returns all that f has found.
 func (f *finder) known() knownSecrets {
@@ -297,13 +312,13 @@ func (f *finder) known() knownSecrets {
 	known := knownSecrets{}
 	for text := range all {
 		if !slices.Contains(ordinaryWords, strings.ToLower(text)) {
-			known[text[:minSecret]] = append(known[text[:minSecret]], knownSecret{text, 0, len(text)})
+			known.add(knownSecret{text, 0, len(text)})
 		}
 	}
 	for text, shown := range f.commands {
 		if len(text) >= minSecret && shown < len(text) {
 			least := min(shown+minSecret, len(text)) // a message that quotes a command may be cut short
-			known[text[:minSecret]] = append(known[text[:minSecret]], knownSecret{text, shown, least})
+			known.add(knownSecret{text, shown, least})
 		}
 	}
 	return known

@@ -3,7 +3,9 @@ package redact
 import (
 	"encoding/base64"
 	"encoding/hex"
+	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -26,7 +28,12 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 		"a stored password in a log": {
 			stored: []string{"calvin"}, log: "login with calvin failed", gone: "calvin", stays: "login failed",
 		},
-		"a password that is too short to search for": {stored: []string{"admin"}, log: "role admin", stays: "admin"},
+		"a password that Samara uses as a word": {stored: []string{"admin"}, log: "role admin", stays: "admin"},
+		"short secrets, as whole words": {
+			stored: []string{"x7Kq2", "mo\n", "4711", "a!b", "1", "user = bob\npassword = zork\n"},
+			log:    "x7Kq2,x7Kq2 (mo) modules pin 4711 a!b zork bob count 1", config: `{"rack": "x7Kq2"}`,
+			gone: "x7Kq2 (mo) 4711 a!b zork", stays: "modules bob 1",
+		},
 		"a password that begins like another": {
 			stored: []string{"hunter", "hunter-the-second"}, log: "hunter-the-second", gone: "second",
 		},
@@ -148,6 +155,21 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestFreeTextIsLeftOutAlsoWhereItIsQuoted(t *testing.T) {
+	got := fmt.Sprint(WithoutFreeText([]File{
+		{"configuration.json", `{"nodes": [{"name": "n1", "comment": "plugh"}]}`},
+		{"history.json", `[{"why": "now it is frotz"}, {"why": "reboot"}]`},
+		{"events.json", `[{"message": "gnusto", "text": "reboot of n1: door code rezrov"}]`},
+		{"maintenance.json", `[{"reason": "door code rezrov"}]`},
+		{"rollouts.json", `[{"reason": "too many failures"}]`},
+		{"a.log", "change: now it is frotz"},
+	}))
+	gone := regexp.MustCompile("plugh|frotz|gnusto|rezrov")
+	if gone.MatchString(got) || !strings.Contains(got, "reboot of n1") || !strings.Contains(got, "too many failures") {
+		t.Errorf("got %s, want Samara's own texts and nothing of %s", got, gone)
 	}
 }
 
