@@ -69,7 +69,7 @@ func (f *flasher) apply(ctx context.Context, r response) {
 	case err != nil:
 		f.fail(order, fmt.Errorf("cannot start the command: %w", err))
 	default:
-		f.log.Info("updating firmware; do not reset this node", "command", order.Command, "output", output)
+		f.log.Info("updating firmware; do not reset this node", "output", output)
 		f.health.update(func(s *fleet.HealthReport) { s.Flash = fleet.FlashReport{ID: order.ID, Running: true} })
 		go f.finish(ctx, order, c, output) // the agent's end does not wait for it
 	}

@@ -444,6 +444,7 @@ func (m *fakeController) server() *api.Server {
 		Now:        time.Now,
 	}
 	config := api.Config{Store: m, Events: log, Observer: view.Observer, Logger: logger, User: uint32(os.Getuid())}
+	config.Inventory = readings
 	config.Sessions = session.NewIssuer("head", sealKey)
 	sessions, provider := config.Sessions, sso.NewClient(sealKey, time.Now)
 	return api.New(config,

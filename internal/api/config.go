@@ -138,6 +138,9 @@ func (h ConfigHandler) configuration(ctx context.Context, r *Request, _ None) (C
 	if len(passwords) > 0 {
 		r.warnings = append(r.warnings, "BIOS passwords are left out: "+phrase.List(passwords, 5))
 	}
+	if m := r.mask(); m != nil && !m.IsEmpty() {
+		r.warnings = append(r.warnings, "arguments of commands and some BIOS values are hidden below the role operator")
+	}
 	for n := range state.Networks() {
 		c.Networks = append(c.Networks, n)
 	}

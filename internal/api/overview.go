@@ -119,6 +119,7 @@ func (h *OverviewHandler) overview(w http.ResponseWriter, r *Request) error {
 			lines.write(OverviewLine{Time: snapshot.Time, Error: encodeError(err)})
 			return nil
 		}
+		snapshot.cluster.Observed = r.maskedObserver(snapshot.cluster.Observed)
 		now := snapshot.limitedTo(limit).pictureFor(c, r.Param(selectParam))
 		lines.write(now.since(sent))
 		sent = now

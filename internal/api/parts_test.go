@@ -118,7 +118,7 @@ func (p parts) newServer() *testServer {
 		Logger:     p.Logger,
 		Now:        p.Now,
 	}
-	p.Observer = view.Observer
+	p.Observer, p.Config.Inventory = view.Observer, p.Inventory
 	s.Server = New(p.Config,
 		s.status, s.ranges, s.overview, s.watch, s.metrics, m.routes(p.Inventory), overlayRoutes(),
 		AttestationHandler{Changer: changer, View: view},

@@ -17,7 +17,10 @@ import (
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/monitor/redact"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -29,6 +32,7 @@ type Config struct {
 	Sessions    *session.Issuer
 	Events      *events.Log                          // records denials; it may be nil
 	Observer    func(fleet.State) selection.Observer // answers the conditions in selections of nodes
+	Inventory   *inventory.Store                     // knows which BIOS settings are harmless; it may be nil
 
 	Logger *slog.Logger
 	User   uint32           // the user id that the Unix socket obeys; the zero value is root
@@ -43,6 +47,7 @@ type Server struct {
 	slots   *serverSlots
 	denials events.Denials
 	renames difference.Renames
+	masks   memo.Last[maskKey, *redact.Mask]
 }
 
 // New returns a Server with the routes of some handlers, and with the route of their description.
@@ -52,7 +57,9 @@ func New(c Config, handlers ...Handler) *Server {
 	}
 	s := &Server{Config: c, slots: newServerSlots()}
 	for _, h := range handlers {
-		s.routes = append(s.routes, h.Routes()...)
+		for _, on := range h.Routes() {
+			s.routes = append(s.routes, on.masked())
+		}
 	}
 	described := sync.OnceValue(func() document { return describe(s.routes) })
 	s.routes = append(s.routes, getOpenAPI.Bind(func(context.Context, *Request, None) (document, error) {

@@ -77,6 +77,9 @@ func (h *OverviewHandler) tableCluster(ctx context.Context, r *Request, text str
 	}
 	snapshot := h.snapshot(ctx)
 	c := nodequery.Cluster{State: r.State, Grid: snapshot.grid, Machines: h.Inventory.Machine}
+	if m := r.mask(); m != nil {
+		c.Mask = m.Value
+	}
 	for i := range snapshot.cluster.Nodes {
 		if n := &snapshot.cluster.Nodes[i]; (text == "" || selected[n.Name]) && r.Limit.Covers(r.State, *n) {
 			c.Nodes = append(c.Nodes, n)

@@ -24,6 +24,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Sessions:    s.sessions,
 		Events:      s.events,
 		Observer:    s.view.Observer,
+		Inventory:   s.inventory,
 		Logger:      s.Logger,
 	}, append(s.openHandlers(), s.handlers...)...)
 	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })

@@ -61,6 +61,27 @@ func (s *Store) withoutPasswords(r Reading) Reading {
 // knownPasswords returns the names that some registry has called passwords, sorted. A nil Store has none.
 func (s *Store) knownPasswords() []string { return s.Machine("").passwords }
 
+// MayBePasswords returns the BIOS settings that no registry has shown to be harmless, among those of all machines and
+// some more. A nil Store knows no registry.
+func (s *Store) MayBePasswords(more map[string]bool) []string {
+	names := maps.Clone(more)
+	if s != nil {
+		s.mu.RLock()
+		defer s.mu.RUnlock()
+		for _, settings := range s.pools.settings {
+			for name := range settings.value {
+				names[name] = true
+			}
+		}
+		for _, registry := range s.pools.registries {
+			maps.DeleteFunc(names, func(name string, _ bool) bool {
+				return registry.value[name].Type != "" && !slices.Contains(s.passwords, name)
+			})
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
 // isPassword reports whether a BIOS setting of m is a password.
 func (m Machine) isPassword(name string) bool {
 	if a := m.Registry()[name]; a.Type != "" {
@@ -175,7 +196,7 @@ func (s *Store) CheckEdit(state fleet.State, edit fleet.Edit, from EditOrigin) (
 	}
 	if slices.Sort(unlisted); len(unlisted) > 0 {
 		warnings = append(warnings, fmt.Sprintf("no BMC's registry is known to list %s, so Samara cannot tell whether "+
-			"that is a password; leave passwords out, because every viewer can read a baseline",
+			"that is a password; leave passwords out, because backups contain a baseline",
 			phrase.List(slices.Compact(unlisted), maxSlots)))
 	}
 	return edit, warnings, nil

@@ -19,6 +19,9 @@ type Cluster struct {
 	Nodes    []*fleet.Node // with the settings of their profiles
 	Grid     nodestate.Grid
 	Machines inventory.Machines
+
+	// Mask returns what may be shown of a setting, and so be filtered and sorted. If it is nil, all may be.
+	Mask func(path, value string) string
 }
 
 // A TableColumn is a column that a table of nodes has or can have.
@@ -95,6 +98,9 @@ func (c Cluster) column(name string) (TableColumn, error) {
 		text, isSet := n.Value(name)
 		if isSet && c.Machines.Of(n.Name).HidesField(name) {
 			return bios.Hidden
+		}
+		if c.Mask != nil {
+			return c.Mask(name, text)
 		}
 		return text
 	}
