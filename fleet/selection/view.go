@@ -84,7 +84,7 @@ func (v *view) holds(c condition) (func(*fleet.Node) bool, error) {
 		has, err := v.observed(c.field, c.value)
 		return func(n *fleet.Node) bool { return has(n.Name) }, err
 	}
-	if strings.HasPrefix(c.field, "bios.") && v.observed != nil { // the condition would confirm a guess at a password
+	if v.observed != nil { // the condition may confirm a guess at a password
 		if _, err := v.observed(c.field, c.value); errors.Is(err, fleet.ErrForbidden) {
 			return nil, err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor"
+	"github.com/samara-hpc/samara/internal/monitor/redact"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
@@ -238,11 +239,14 @@ func checkEncoding(e fleet.Entry) error {
 	return err
 }
 
-// checkBIOS is inventory.Store.CheckEdit for any command.
+// checkBIOS is redact.CheckUnmasked and inventory.Store.CheckEdit for any command.
 func (ch *Changer) checkBIOS(r *Request, o EditOptions, c fleet.Command) (fleet.Command, []string, error) {
 	edit, isEdit := c.(fleet.Edit)
 	if !isEdit {
 		return c, nil, nil
+	}
+	if err := redact.CheckUnmasked(edit); err != nil {
+		return c, nil, err
 	}
 	from := inventory.EditOrigin{Undoes: o.Restores || o.Reverts, ReadsSecrets: r.may(operators)}
 	return ch.Inventory.CheckEdit(r.State, edit, from)

@@ -31,7 +31,9 @@ func (r *Request) checkSelection(text string) error {
 }
 
 // observer returns what selections ask about the nodes of a state.
-func (r *Request) observer(state fleet.State) selection.Observer { return r.server.Observer(state) }
+func (r *Request) observer(state fleet.State) selection.Observer {
+	return r.maskedObserver(r.server.Observer(state))
+}
 
 // A chooser is patch.SelectNodes or patch.MatchNodes.
 type chooser func(fleet.State, selection.Observer, string) ([]string, error)

@@ -150,6 +150,7 @@ func (s *services) redact(ctx context.Context, r api.RedactRequest, _ func(api.P
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w request: %w", fleet.ErrInvalid, err)
 	}
+	redact.NewMask(state, s.inventory).Files(files)
 	return files, err
 }
 

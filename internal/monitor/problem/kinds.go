@@ -142,6 +142,8 @@ func Kinds() []Kind {
 			bySurvey, bmcWithheld},
 		{"files-broken", Critical, "The overlays of nodes cannot be rendered.", bySurvey, filesBroken},
 		{"files-wrong", Warning, "An overlay file is wrong, or cannot be checked.", bySurvey, filesWrong},
+		{"secret-readable", Warning, "All users of a node can read a secret in an overlay file.",
+			bySurvey, secretReadable},
 
 		{CodeNodesDown, Critical, "Many nodes went down together in the last day.", byNode,
 			nodes(nodestate.LostTogether, fixTogether, checkPower, powerOn, powerCycle, powerOff)},

@@ -431,6 +431,15 @@ var causes = map[problem.Code]cause{
 			must(t, os.WriteFile(key, []byte(strings.Repeat("k", 64)), 0o600))
 			x.fixes(t, "samara secret set /etc/munge/munge.key FILE", "FILE="+key)
 		}},
+	"secret-readable": {in: nodeScene, node: "licensed",
+		make: func(t *testing.T, x *trial) {
+			file := filepath.Join(t.TempDir(), "run.ww")
+			must(t, os.WriteFile(file, []byte(`{{ SSHHostKey "ed25519" }}`), 0o755))
+			x.samara(t, "overlay", "import", file, "licensed", "/etc/run.ww")
+			x.samara(t, "overlay", "chmod", "licensed", "/etc/run.ww", "0755")
+			x.samara(t, "node", "add", "licensed", "--runtime-overlays", "licensed")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara overlay chmod licensed /etc/run.ww 0700") }},
 
 	// The deaths take half a minute to notice, so they are in a scene that has little else to do.
 	"nodes-down": {in: oldScene, node: "racked1",
