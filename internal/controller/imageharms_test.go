@@ -57,7 +57,8 @@ func TestNoNewSecretIsStored(t *testing.T) {
 	if _, err := a.importWith(t, api.ImportRequest{}, munge, "two"); !errors.Is(err, fleet.ErrHarm) {
 		t.Errorf("another key: got %v, want a harm", err)
 	}
-	if harms, err := a.secrets.CopyHarms(s.State(), fleet.CopyImage{From: fleet.ImageRef{Name: "i"}, To: "j"}); len(harms) != 1 {
+	toAnother := fleet.CopyImage{From: fleet.ImageRef{Name: "i"}, To: "j"}
+	if harms, err := a.secrets.CopyHarms(s.State(), toAnother); len(harms) != 1 {
 		t.Errorf("a copy: got %v, %v; want a harm", harms, err)
 	}
 	onAnother := &secretscan.Cache{Blobs: s.heads[1].blobs}
