@@ -9,6 +9,7 @@ import (
 const (
 	slurmDrain   = "samara-slurm drain"
 	slurmUndrain = "samara-slurm undrain"
+	slurmScript  = "/usr/local/sbin/samara-slurm"
 )
 
 // A Draining is how jobs are kept from a node. Its fields are as in Settings, but Scheduler is never SchedulerNone.
@@ -73,7 +74,10 @@ func (s State) schedulerByOverlay(node string) Scheduler {
 	case has(KubernetesOverlay):
 		return SchedulerKubernetes
 	case has("slurm") && lastValue(s, n, slurmTag).hasValue:
-		return SchedulerSlurm
+		own, _ := s.Overlay("slurm") // that of an import from Warewulf has none of Samara's files
+		if script, _ := own.File(slurmScript + TemplateSuffix); script.Type != TypeAbsent {
+			return SchedulerSlurm
+		}
 	}
 	return ""
 }

@@ -50,6 +50,15 @@ func TestOverlaysImplyTheirDrains(t *testing.T) {
 	}
 }
 
+func TestAnOverlayWithoutTheScriptImpliesNoDrain(t *testing.T) {
+	l := newOperationLab(t)
+	x := l.configure(slurmSettings(), Settings{})
+	l.must(Put(Overlay{Name: "slurm", Files: []OverlayFile{{Path: slurmScript + TemplateSuffix, Type: TypeAbsent}}}))
+	if got := l.DrainingOf(x); got.CanDrain() {
+		t.Errorf("got %+v, want no drain", got)
+	}
+}
+
 func TestAHeldNodeIsDrainedWhereItRunsUntilItMoves(t *testing.T) {
 	l := newOperationLab(t)
 	l.configure(slurmSettings(), Settings{})

@@ -36,6 +36,7 @@ and return those that pass. If a whole wave fails, the operation pauses.`,
 		},
 	}
 	cmd.Flags().IntVar(&q.WaveSize, "wave", 0, "`number` of nodes in a wave; default: a quarter of all")
+	harmFlags(cmd, fleet.HarmEndJobs)
 	o.add(cmd)
 	return cmd
 }

@@ -23,6 +23,8 @@ func (m *fakeController) withServers(latest map[string]fleet.Boot) map[string]fl
 				ID: name, Node: name, Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: time.Now(),
 				Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseReady, At: m.began}},
 				Health: fleet.HealthReport{Parts: "1", Compared: true},
+
+				UserProcesses: new(false),
 			}
 		}
 	}

@@ -67,7 +67,7 @@ in --until or --deadline counts from the begin.`,
 	completeFlag(cmd, "power", fixedWords("off"))
 	cmd.Flags().StringVar(&until, "until", "", "`time` at which it is meant to end, such as 4h, 2d or '2026-01-31 14:30'")
 	refuseEmpty(cmd, "power", "until")
-	schedule.add(cmd)
+	schedule.add(cmd, "go on with nodes that nothing can drain; with --deadline, end all jobs at that time")
 	o.add(cmd)
 	cmd.Flags().Lookup("message").Usage = "`reason` of the maintenance, which the scheduler shows too"
 	return cmd
@@ -117,6 +117,7 @@ or off. Their scheduler gets them back after a minute, once they are ready.`,
 	}
 	cmd.Flags().BoolVar(&q.BurnIn, "burn-in", false, "run the checks of the setting burn_in too")
 	cmd.Flags().BoolVar(&q.NoReboot, "no-reboot", false, "end it at once, and neither boot nor check the nodes")
+	harmFlags(cmd, fleet.HarmEndJobs)
 	o.add(cmd)
 	return cmd
 }

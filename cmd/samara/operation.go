@@ -29,6 +29,9 @@ All operations together respect the settings after, max_down, rack_max_starting
 and max_starting. In a pause, nodes that wait for their jobs take new ones again,
 and those that are already rebooting or shutting down finish that.
 
+On a node that nothing can drain, an operation waits while users have processes.
+"operation resume --end-jobs" lets it end them, also if it is not paused.
+
 Your later order about a node wins. "power off", "power soft", "maintenance start"
 and "node delete" take the node out of each earlier operation that would start or
 reboot it, and "operation skip" takes it out of any.`
@@ -131,10 +134,11 @@ type scheduleFlags struct {
 	endJobs      bool
 }
 
-func (f *scheduleFlags) add(cmd *cobra.Command) {
+// add adds the flags. usage says what --end-jobs does.
+func (f *scheduleFlags) add(cmd *cobra.Command, usage string) {
 	cmd.Flags().StringVar(&f.at, "at", "", "begin at this `time`, such as '2027-03-02 08:00', or after 2d")
 	cmd.Flags().StringVar(&f.deadline, "deadline", "", "pause if jobs still run this `time` after the begin, such as 30m")
-	cmd.Flags().BoolVar(&f.endJobs, "end-jobs", false, "at the deadline, end the jobs instead")
+	cmd.Flags().BoolVar(&f.endJobs, "end-jobs", false, usage)
 	refuseEmpty(cmd, "at", "deadline")
 }
 
@@ -143,12 +147,10 @@ func (f scheduleFlags) parse(now time.Time) (s fleet.Schedule, begin time.Time, 
 	if s.At, err = parseFuture("--at", f.at, now); err != nil {
 		return s, now, err
 	}
-	begin, s.EndJobs = cmp.Or(s.At, now.Truncate(time.Second)), f.endJobs
+	begin, s.EndJobs = cmp.Or(s.At, now.Truncate(time.Second)), f.endJobs && f.deadline != ""
 	deadline, err := parseFuture("--deadline", f.deadline, begin.Local())
 	switch {
 	case err != nil:
-	case f.deadline == "" && f.endJobs:
-		err = usagef("--end-jobs needs a --deadline, such as 30m")
 	case f.deadline != "" && !deadline.After(begin):
 		err = usagef("--deadline %q: want a time after the begin, such as 30m", f.deadline)
 	case f.deadline != "":
@@ -186,7 +188,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		if err := printAside(cmd, a.rolloutPlan(cmd, plan)+"\n"); err != nil {
 			return err
 		}
-		if err := a.confirm(cmd, false, rollout.Describe(plan).Question); err != nil {
+		if err := a.confirmOperation(cmd, false, plan); err != nil {
 			return err
 		}
 		q, warnings = q.Confirmed(plan.Rollout), plan.Warnings
@@ -196,7 +198,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 	case err != nil:
 		return err
 	case o.DryRun:
-		return a.print(cmd, result{data: v, text: a.rolloutPlan(cmd, v) + "\ndry run: nothing was changed\n"})
+		return a.print(cmd, result{data: v, text: a.dryRunPlan(cmd, v) + "\ndry run: nothing was changed\n"})
 	case o.detach || !q.At.IsZero():
 		return a.print(cmd, result{data: v, text: formatRollout(v)})
 	case !confirms:
@@ -206,6 +208,22 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		}
 	}
 	return a.followOperation(cmd, v.Name, warnings)
+}
+
+// confirmOperation asks whether to accept the harms of a plan, and then whether to start it.
+func (a *app) confirmOperation(cmd *cobra.Command, yes bool, plan api.RolloutView) error {
+	if err := a.acceptHarms(plan.Harms); err != nil {
+		return err
+	}
+	return a.confirm(cmd, yes, rollout.Describe(plan).Question)
+}
+
+// dryRunPlan returns the text of a plan, and then its harms.
+func (a *app) dryRunPlan(cmd *cobra.Command, plan api.RolloutView) string {
+	if len(plan.Harms) == 0 {
+		return a.rolloutPlan(cmd, plan)
+	}
+	return a.rolloutPlan(cmd, plan) + "\n" + harmLines(plan.Harms)
 }
 
 // followOperation shows the progress of an operation on stderr, and prints its status when it has ended or paused.
@@ -240,13 +258,16 @@ func newClusterStop(a *app) *cobra.Command {
 		Short: "Drain all nodes and shut them down in order",
 		Long: `Drain all nodes, wait for their jobs, and shut them down by their BMCs. A profile
 stops after the nodes that name it in their setting after. A machine that is still
-on after --stage-timeout loses its power, unless it boots its own disk. Budgets
-do not apply.
+on after --stage-timeout loses its power, unless it boots its own disk. One with
+kept filesystems loses it only with --end-jobs. Budgets do not apply.
 
 Repairs and ordered power-ons are aborted, and other operations are paused. The
 controllers stay on, and remember for "samara cluster start" which nodes ran. No
 node takes jobs until then. If all controllers are off before the stop is done,
 it pauses until you resume it.
+
+With --end-jobs and without --deadline, all jobs end at once, and the stop needs
+neither a scheduler nor a person to finish. A UPS should run that, with --yes.
 
 With --at the command returns at once, and the controllers begin at that time.
 Until then, Slurm starts only the jobs that will have ended by then.`,
@@ -257,10 +278,13 @@ Until then, Slurm starts only the jobs that will have ended by then.`,
 			if q.Schedule, _, err = schedule.parse(time.Now()); err != nil {
 				return err
 			}
+			if schedule.endJobs && q.Deadline == 0 {
+				q.Deadline, q.EndJobs = rollout.AtOnce, true
+			}
 			return a.runOperation(cmd, q, o, true)
 		},
 	}
-	schedule.add(cmd)
+	schedule.add(cmd, "end all jobs at once, or with --deadline at that time")
 	cmd.Flags().BoolVar(&q.NoDrain, "no-drain", false, "do not wait for jobs, and do not ask the scheduler")
 	o.add(cmd)
 	return cmd

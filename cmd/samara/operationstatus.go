@@ -132,6 +132,9 @@ func (a *app) newRolloutChange(k operationKind, verb, short string, state fleet.
 	if state == fleet.RolloutAborted {
 		cmd.Flags().BoolVar(&change.Force, "force", false, "abort although nodes are not back from a firmware update")
 	}
+	if state == fleet.RolloutRunning {
+		harmFlags(cmd, fleet.HarmEndJobs)
+	}
 	ignoredYesFlag(cmd)
 	changeFlags(cmd, &o)
 	return cmd

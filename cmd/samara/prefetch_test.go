@@ -21,6 +21,8 @@ func (m *fakeController) withPrefetchers(latest map[string]fleet.Boot) map[strin
 			ID: name, Node: name, Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: time.Now(),
 			Phases:   []fleet.PhaseEvent{{Phase: fleet.PhaseReady, At: m.began}},
 			Prefetch: fleet.PrefetchReport{Store: store},
+
+			UserProcesses: new(false),
 		}
 		switch b.Prefetch.Image = state.PrefetchOf(n, b); {
 		case b.Prefetch.Image.IsZero() && name == "p1":

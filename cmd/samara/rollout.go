@@ -37,10 +37,10 @@ return to what they had; unlike "samara rollback", that undoes no edit of the
 configuration. Within a wave, nodes wait for the settings after, max_down,
 rack_max_starting and max_starting.
 
-Nodes with the setting scheduler or drain reboot when they have no jobs; on
-others, jobs end. Nodes in maintenance are left out. Nodes that are off stay off,
-and prove nothing: without a canary that runs, the rollout stops at its first
-wave.
+Nodes reboot when they have no jobs. One that nothing can drain must be free of
+users' processes, unless you add --end-jobs. Nodes in maintenance are left out.
+Nodes that are off stay off, and prove nothing: without a canary that runs, the
+rollout stops at its first wave.
 
 The nodes of a wave get the version when the wave begins, and boot it from then
 on. The others keep what they have, even if they reboot. Nodes that run the
@@ -94,7 +94,7 @@ model, read the result back, and by default pause at the first failure.`,
 				if err := printAside(cmd, a.rolloutPlan(cmd, plan)+"\n"); err != nil {
 					return err
 				}
-				if err := a.confirm(cmd, yes, rollout.Describe(plan).Question); err != nil {
+				if err := a.confirmOperation(cmd, yes, plan); err != nil {
 					return err
 				}
 				q = q.Confirmed(plan.Rollout)
@@ -102,7 +102,7 @@ model, read the result back, and by default pause at the first failure.`,
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 				v, err := api.StartRollout.Send(ctx, c, q, o)
 				if o.DryRun {
-					return result{data: v, text: a.rolloutPlan(cmd, v)}, err
+					return result{data: v, text: a.dryRunPlan(cmd, v)}, err
 				}
 				return result{data: v, text: formatRollout(v)}, err
 			})
@@ -132,6 +132,7 @@ model, read the result back, and by default pause at the first failure.`,
 		"`number` or percentage of nodes that may fail, in all waves together, before the rollout is paused")
 	f.DurationVar(&q.Timeout, "timeout", rollout.DefaultTimeout, "`duration` in which the nodes of a wave must be ready")
 	f.DurationVar(&a.timeout, "request-timeout", defaultTimeout, "`duration` to wait for the controller to answer")
+	harmFlags(cmd, fleet.HarmEndJobs, fleet.HarmEraseData)
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
 	return cmd
@@ -163,6 +164,7 @@ The command asks first if a later version is the current one.`,
 			return a.change(cmd, o, sender(api.PromoteRollout, api.None{}, v.Name))
 		},
 	}
+	harmFlags(cmd, fleet.HarmEraseData)
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
 	return cmd

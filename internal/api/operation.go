@@ -88,9 +88,17 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 	if err != nil {
 		return RolloutView{}, err
 	}
+	harms, accepted := cluster.JobHarms(plan, r.Accepts)
+	if err := r.refuseHarms(harms...); err != nil {
+		return RolloutView{}, err
+	}
+	plan.MayEndJobs = accepted
 	started, err := h.Changer.Change(ctx, r, fleet.StartRollout{Rollout: plan})
 	if err != nil {
 		return RolloutView{}, err
+	}
+	if accepted != nil { // that may raise the format
+		warnings = append(warnings, started.Warnings...)
 	}
 	if end, ends := cluster.EndOfStop(plan); ends && !r.DryRun {
 		if _, err := h.Store.Propose(ctx, r.entry(fleet.StartRollout{Rollout: end})); err != nil {
@@ -105,12 +113,12 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 	if !r.DryRun {
 		state := h.Changer.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision)
 		view := h.startedOperation(state, q.Purpose, started.Revision)
-		view.Warnings = warnings
+		view.Warnings, view.Harms = warnings, harms
 		return described(view), nil
 	}
 	plan.Name = string(plan.Purpose)
 	view := cluster.View(plan)
-	view.Warnings = warnings
+	view.Warnings, view.Harms = warnings, harms
 	view = described(view)
 	view.Description.Command, view.Description.Operation = q.Command(), new(q.Confirmed(plan))
 	return view, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
@@ -113,6 +114,12 @@ func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q rollout.
 	if err == nil {
 		warnings, err = h.Changer.checker(r, precheck.Options{}).CheckRollout(ctx, r.State, plan)
 	}
+	harms, err := harm.Split(err)
+	if err == nil {
+		toJobs, accepted := cluster.JobHarms(plan, r.Accepts)
+		harms, plan.MayEndJobs = append(harms, toJobs...), accepted
+		err = r.refuseHarms(harms...)
+	}
 	if old, _ := r.State.Rollout(plan.Name); err == nil && !r.DryRun && rollout.AwaitsResult(r.State, old) {
 		then, boots := cluster.AtEnd(old, h.View.Boots) // the start replaces it, before the leader has its turn
 		_, err = h.Store.Propose(ctx, fleet.Entry{Command: then.Freeze(old, boots), At: cluster.Now, Author: r.Author})
@@ -120,7 +127,10 @@ func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q rollout.
 	var started Change
 	if err == nil {
 		if started, err = h.Changer.Change(ctx, r, fleet.StartRollout{Rollout: plan}); plan.Promote {
-			warnings = slices.Concat(warnings, rollout.PromotionWarnings(r.State, plan), started.Warnings)
+			warnings = append(warnings, rollout.PromotionWarnings(r.State, plan)...)
+		}
+		if plan.Promote || plan.MayEndJobs != nil { // both may raise the format
+			warnings = append(warnings, started.Warnings...)
 		}
 	}
 	if err != nil {
@@ -133,7 +143,7 @@ func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q rollout.
 	losses := precheck.RolloutLosses(ctx, h.View.Disks(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings, leftOut, cluster.PendingBIOS(plan),
 		cluster.Undrainable(plan), cluster.Forecast(plan))
-	view.Downloads = cluster.Downloads(plan)
+	view.Harms, view.Downloads = harms, cluster.Downloads(plan)
 	if q.Method == "" || q.Method == fleet.MethodSoftReboot {
 		view.Obstacles = cluster.Obstacles(plan.Image, slices.Concat(plan.Waves...))
 	}
@@ -191,7 +201,10 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 	if rollout.KindOf(before).IsClusterWide && c.State == fleet.RolloutRunning {
 		set.Epoch = h.View.Epoch()
 	}
-	set.Force = c.Force && before.Update.IsFirmware() // otherwise it would only raise the cluster's format
+	set.Force = c.Force && before.Update.IsFirmware()          // otherwise it would only raise the cluster's format
+	if c.State == fleet.RolloutRunning && len(r.Accepts) > 0 { // a resume needs no acceptance, since it waits without one
+		_, set.MayEndJobs = h.View.Operations(r.State).JobHarms(before, r.Accepts)
+	}
 	done, err := h.Changer.Change(ctx, r, set)
 	if err != nil {
 		return RolloutView{}, err
@@ -215,10 +228,11 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 		err = fmt.Errorf("%w: rollout %s is aborted, but this controller lags and cannot return its nodes; "+
 			"repeat samara rollout abort %[2]s with --server and another controller", fleet.ErrConflict, set.Name)
 	}
-	if err != nil || one.State != fleet.RolloutAborted {
-		return described(cluster.View(one)), err
-	}
 	view := cluster.View(one)
+	if err != nil || one.State != fleet.RolloutAborted {
+		view.Warnings = append(view.Warnings, done.Warnings...)
+		return described(view), err
+	}
 	abort, commands := cluster.Abort(one)
 	view.Abort = &abort
 	if !r.DryRun {

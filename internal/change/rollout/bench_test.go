@@ -79,7 +79,7 @@ func (s *largeStart) makeReady(count int) {
 	s.Now = s.Now.Add(time.Second)
 	phases := []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: s.Now}, {Phase: fleet.PhaseReady, At: s.Now}}
 	for _, node := range s.starting[:count] {
-		s.Latest[node] = fleet.Boot{Node: node, ID: node, LastSeen: s.Now, Phases: phases}
+		s.Latest[node] = fleet.Boot{Node: node, ID: node, LastSeen: s.Now, Phases: phases, UserProcesses: new(false)}
 	}
 	s.starting = s.starting[count:]
 }

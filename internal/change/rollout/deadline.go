@@ -15,16 +15,21 @@ import (
 // kills them after 30 s by default (KillWait), and then runs its epilog.
 const cancelTime = 2 * time.Minute
 
+// AtOnce is the deadline of an operation that ends jobs without waiting for them.
+const AtOnce = time.Second
+
+func endsJobsAtOnce(one fleet.Rollout) bool { return one.EndJobs && one.Deadline <= AtOnce }
+
 // checkDeadline refuses a deadline that would have no effect.
 func (c Cluster) checkDeadline(plan fleet.Rollout, nodes []string) error {
-	others := filter(nodes, func(node string) bool { return c.State.SchedulerOfName(node) != fleet.SchedulerSlurm })
+	others := filter(nodes, func(node string) bool { return c.State.SchedulerOfName(node) == "" })
 	switch {
-	case plan.Deadline != 0 && !slices.Contains(plan.Stages, fleet.StageDrain):
+	case plan.Deadline != 0 && !slices.Contains(plan.Stages, fleet.StageDrain) && !endsJobsAtOnce(plan):
 		return fmt.Errorf("%w deadline: nothing waits for jobs; leave out --deadline or --no-drain", fleet.ErrInvalid)
 	case plan.Deadline != 0 && !plan.Until.IsZero() && !plan.Until.After(cmp.Or(plan.At, c.Now).Add(plan.Deadline)):
 		return fmt.Errorf("%w deadline: the maintenance would end before it; give --until a later time", fleet.ErrInvalid)
 	case plan.EndJobs && !stops(plan) && len(others) > 0:
-		return fmt.Errorf("%w deadline: only a shutdown can end the jobs of %s, which lack the setting scheduler=slurm; "+
+		return fmt.Errorf("%w deadline: only a shutdown can end the jobs of %s, which lack the setting scheduler; "+
 			"add --power off, or leave out --end-jobs", fleet.ErrInvalid, fleet.FoldNames(others))
 	}
 	return nil
@@ -51,7 +56,8 @@ func (t *turn) underDeadline(n subject) outcome {
 
 // deadlineStep returns the step that is due if nodes are not drained at the deadline, and otherwise nil.
 func (t *turn) deadlineStep() *fleet.StepRollout {
-	if len(t.undrained) == 0 || !t.isPastDeadline() {
+	isDue := endsJobsAtOnce(t.one) && !t.one.EndingJobs || len(t.undrained) > 0 && t.isPastDeadline()
+	if !isDue {
 		return nil
 	}
 	if t.one.EndJobs {

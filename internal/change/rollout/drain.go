@@ -35,7 +35,7 @@ func (t *turn) followDrain(n subject) outcome {
 	}
 	n.busy = t.Now
 	o := t.drained(n)
-	if o.verdict == unfinished {
+	if o.verdict == unfinished || o.verdict == failed && t.kind.stopsCluster && t.one.EndJobs { // it must finish
 		o = t.underDeadline(n)
 	}
 	if o.verdict == unfinished && t.isLate(n) && t.one.Wave() < len(t.one.Waves) {
@@ -51,11 +51,13 @@ func (t *turn) drained(n subject) outcome {
 	}
 	b := n.boot
 	switch {
-	case n.Drain == "", b.Health.Withdrawal == fleet.WithdrawalDrained && b.LastSeen.After(n.since):
+	case n.Drain == "":
+		return t.drainedByEvidence(n)
+	case b.Health.Withdrawal == fleet.WithdrawalDrained && b.LastSeen.After(n.since):
 		return outcome{verdict: complete}
 	case !nodestate.IsAlive(b, t.Now):
 		return t.silentDrained(n)
-	case isBetweenBoots(b) && (!t.isNew(t.Now) || !b.LastSeen.Before(t.elected)): // a new leader may have been cut off
+	case t.staysBetweenBoots(b):
 		return outcome{verdict: complete}
 	case !t.mayGetJobs(b): // the answer to a later report keeps them away
 		return t.confirm(n, complete)
@@ -65,9 +67,15 @@ func (t *turn) drained(n subject) outcome {
 	case b.Health.Withdrawal != fleet.WithdrawalDraining:
 		t.wake(n)
 	case b.Failure != "" && t.isLate(n):
-		return fail("%s", b.Failure)
+		return fail("%s", t.explainImplied(n, b.Failure))
 	}
 	return outcome{}
+}
+
+// explainImplied adds a way on to the failure of a drain that no setting has asked for.
+func (t *turn) explainImplied(n subject, failure string) string {
+	return failure + reasonIf(failure != "" && t.State.DrainingOf(n.Node).Implied, "; this drain comes with an "+
+		"overlay; to go by the processes of users instead: samara node set NODES --scheduler none")
 }
 
 // mayGetJobs reports whether a node without a scheduler may have jobs by the time that a request reaches it. A booting
@@ -77,16 +85,21 @@ func (t *turn) mayGetJobs(b fleet.Boot) bool {
 	return nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b) && !isUnasked(t.one) && b.Health.Withdrawal != ""
 }
 
-// lacksOwnDrain reports whether only its drain command keeps jobs from a node, and has not ended in its present boot. A
-// node that boots needs no drain, but it may be up by the time that it is to be stopped.
+// lacksOwnDrain reports whether no scheduler keeps jobs from a node, and no drain command has ended in its present
+// boot. A node that boots needs no drain, but it may be up by the time that it is to be stopped.
 func (t *turn) lacksOwnDrain(n subject) bool {
-	return n.Drain != "" && t.State.SchedulerOf(n.Node) == "" && n.boot.Health.Withdrawal != fleet.WithdrawalDrained &&
+	return t.State.SchedulerOf(n.Node) == "" && n.boot.Health.Withdrawal != fleet.WithdrawalDrained &&
 		t.one.Program()[0] == fleet.StageDrain && !t.one.Progress[n.Name].Moves && !t.one.EndingJobs
 }
 
 // isBetweenBoots reports whether a node has ended a boot, and could not get far with the next without a controller.
 func isBetweenBoots(b fleet.Boot) bool {
 	return b.Node != "" && (b.Rebooting || !b.Reached(fleet.PhaseManifest))
+}
+
+// staysBetweenBoots is isBetweenBoots for a node that is alive. A new leader may have been cut off from its reports.
+func (t *turn) staysBetweenBoots(b fleet.Boot) bool {
+	return isBetweenBoots(b) && (!t.isNew(t.Now) || !b.LastSeen.Before(t.elected))
 }
 
 // silentDrained is drained for a node without a scheduler that does not report, or that no controller remembers.
@@ -161,7 +174,9 @@ func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 		return fail("%s has no node of that name, so its jobs are not known; %s", name,
 			scheduler.AdviceForUnknown(name))
 	case !answered || !seen.Drained:
-		t.obstacle = cmp.Or(t.Scheduled.Failures[name], t.obstacle)
+		t.obstacle = cmp.Or(t.explainImplied(n, t.Scheduled.Failures[name]), t.obstacle)
+	case name == fleet.SchedulerKubernetes && seen.Daemon == "" && runs && hasUsers(n.boot) && !mayEndJobs(t.one, n.Name):
+		t.troubles.add(n.Name, "users have processes on {nodes}, where no kubelet has joined; "+waysOn(t.one), "")
 	case seen.Busy && !runs && t.hasLostJobs(n, seen):
 		return outcome{verdict: complete}
 	case seen.Busy:
@@ -233,7 +248,7 @@ func (t *turn) followReturn(n subject) outcome {
 
 // Undrainable returns warnings about the nodes of a plan that their schedulers cannot drain.
 func (c Cluster) Undrainable(plan fleet.Rollout) (warnings []string) {
-	if plan.Method == fleet.MethodRefresh || !slices.Contains(plan.Program(), fleet.StageDrain) {
+	if !waitsForJobs(plan) {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Schedulers)) {

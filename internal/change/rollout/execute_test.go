@@ -62,7 +62,9 @@ func newRolloutLab(t *testing.T, nodes int) *rolloutLab {
 }
 
 func (l *rolloutLab) boot(node, id string, version int) fleet.Boot {
-	return fleet.Boot{Node: node, ID: id, Image: fleet.ImageRef{Name: "debian", Version: version}, LastSeen: l.now, Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: l.now}, {Phase: fleet.PhaseReady, At: l.now}}}
+	return fleet.Boot{Node: node, ID: id, Image: fleet.ImageRef{Name: "debian", Version: version}, LastSeen: l.now,
+		Phases:        []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: l.now}, {Phase: fleet.PhaseReady, At: l.now}},
+		UserProcesses: new(false)}
 }
 
 func (l *rolloutLab) apply(c fleet.Command) {

@@ -28,7 +28,7 @@ type JobWait struct {
 // addJobs sets the JobWait of a view, and adds the time for its jobs to the estimate.
 func (c Cluster) addJobs(view *RolloutView) {
 	r, resolve := view.Rollout, c.State.Resolver()
-	if r.State.Ended() || r.Method == fleet.MethodRefresh || !slices.Contains(r.Program(), fleet.StageDrain) {
+	if r.State.Ended() || !waitsForJobs(r) {
 		return
 	}
 	var busy []string
@@ -46,6 +46,8 @@ func (c Cluster) addJobs(view *RolloutView) {
 			case !isDraining:
 				view.DrainsLater = nodestate.MayHaveJobs(b) && c.State.DrainingOf(n).CanDrain()
 			case !byCommand[node] && nodestate.IsDrained(c.State, node, b, c.Jobs):
+			case c.lacksDrain(n):
+				view.Unpredictable = "nothing tells when the processes of users end"
 			case c.State.SchedulerOf(n) == "":
 				view.Unpredictable = "a drain command does not tell when jobs end"
 			case c.Jobs[node].JobCount == 0:

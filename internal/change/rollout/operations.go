@@ -275,13 +275,11 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	switches := slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool {
 		return s.Stops() || s.Boots() && s != fleet.StageReboot
 	})
-	var undrained, dead, unreachable []string
+	var dead, unreachable []string
 	for n := range nodestate.Resolve(c.State, nodes) {
-		switch b, waits := c.Latest[n.Name], c.drainCommand(n) != "" || c.State.SchedulerOf(n) != ""; {
+		switch b := c.Latest[n.Name]; {
 		case !drains || c.State.InMaintenance(n.Name):
-		case !waits && nodestate.IsUp(b, c.Now):
-			undrained = append(undrained, n.Name)
-		case waits && (nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b)) &&
+		case !c.lacksDrain(n) && (nodestate.MayHaveJobs(b) || nodestate.IsComingUp(b)) &&
 			b.IsSilent(c.Now) && b.PoweredOff.IsZero():
 			dead = append(dead, n.Name)
 		}
@@ -289,8 +287,6 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 			unreachable = append(unreachable, n.Name)
 		}
 	}
-	warnings = append(warnings, lineAbout(undrained, "without the setting scheduler or drain, "+
-		"nothing waits for jobs there")...)
 	warnings = append(warnings, lineAbout(dead, "shown as dead, so they need no drain; "+
 		"if they are only cut off from the network, their jobs may be lost"+
 		reasonIf(boots(plan), "; if they are off, this switches them on"))...)

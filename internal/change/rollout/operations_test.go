@@ -64,7 +64,6 @@ func TestAPlanSaysWhatItLeavesOutAndWhatItWillWaitFor(t *testing.T) {
 		"more nodes than the budget": {func(*rolloutLab) {}, maintenance("n[0006-0007]"), "set storage --max-down 2"},
 		"a budget that a dead node uses": {func(l *rolloutLab) { l.switchOff("n0007") }, maintenance("n0006"),
 			"it will wait, since profile storage may have 1 node down at once, and has n0007 down"},
-		"nothing drains it": {func(*rolloutLab) {}, maintenance("n0000"), "n0000: without the setting scheduler or drain"},
 		"its storage is off": {func(l *rolloutLab) { l.switchOff("n0000"); l.switchOff("n0006"); l.switchOff("n0007") },
 			OperationRequest{Purpose: fleet.PurposePowerOn, Select: "n0000"},
 			"profile storage must be ready first, and lacks n[0006-0007]"},
@@ -312,7 +311,7 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 		return append(warnings, reasonIf(!slices.Contains(plan.Waves[0], "c1"), "without c1"))
 	}, `
 		ask purpose=reboot:
-			=> c1: without the setting scheduler or drain*
+			=> -
 			dies => -
 			slurm, dies => c1: shown as dead, so they need no drain*this switches them on
 			slurm, dies, at kernel => -

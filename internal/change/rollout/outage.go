@@ -204,7 +204,9 @@ func (v RolloutView) scheduleFacts() (facts []RolloutFact) {
 	if v.EndJobs {
 		then = "end the jobs that still run"
 	}
-	if v.Deadline > 0 {
+	if endsJobsAtOnce(v.Rollout) {
+		facts = append(facts, RolloutFact{"jobs", "end them at once"})
+	} else if v.Deadline > 0 {
 		facts = append(facts, RolloutFact{"jobs", fmt.Sprintf("wait for %s, then %s", v.Deadline, then)})
 	}
 	return facts

@@ -278,7 +278,7 @@ func TestOnlyANodeThatMayPrefetchGetsTimeForThat(t *testing.T) {
 		prefetch store=cache, rollout prefetch=true:
 			=> wake c1
 			prefetch image=debian:2 => -
-			mute, +2m => reboot c1
+			prefetch image=debian:2, mute, +2m => wake c1
 		rollout prefetch=true, turn, prefetch store=cache => -
 		set root=disk, rollout, elect, +11m => c1 fails: * | paused: *
 		set root=disk, rollout prefetch=true, +11m => c1 fails: * | paused: *

@@ -73,11 +73,11 @@ func (t *turn) reboot(n subject) outcome {
 			return o
 		}
 	}
-	if n.tries == 0 && t.lacksOwnDrain(n) { // it may have got jobs since its last report
+	if (n.tries == 0 || n.Drain == "") && t.lacksOwnDrain(n) { // it may have got jobs since its last report
 		if o := t.drained(n); o.verdict != complete {
 			n.busy = t.Now
 			// The answer to its next report may have it reboot by itself.
-			n.drains = n.drains || n.stage == fleet.StageReboot && nodestate.IsAlive(n.boot, t.Now)
+			n.drains = n.drains || n.Drain != "" && n.stage == fleet.StageReboot && nodestate.IsAlive(n.boot, t.Now)
 			return o
 		}
 	}
@@ -151,7 +151,7 @@ func (t *turn) failure(n subject, has bool) string {
 	case b.Draining && t.Now.Sub(b.LastSeen) > one.Timeout:
 		return "it waited for its jobs, and stopped reporting"
 	case b.Draining && t.isLate(n):
-		return b.Failure // of its drain command, as when the scheduler does not answer
+		return t.explainImplied(n, b.Failure) // of its drain command, as when the scheduler does not answer
 	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
 		return b.Files.Failure
 	case has && harmed != "":

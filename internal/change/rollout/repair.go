@@ -101,7 +101,7 @@ func (t *turn) repairEndsEarly(n subject) (_ outcome, ends bool) {
 func (t *turn) mayRepair(n subject) (_ outcome, may bool) {
 	hasAnswer := t.State.SchedulerOf(n.Node) != "" && t.hasView(n)
 	switch o := t.drained(n); {
-	case o.verdict == failed:
+	case o.verdict == failed, o.verdict == postponed:
 		return o, false
 	case t.Outbreak != "" || t.one.State != fleet.RolloutRunning || o.verdict != complete && hasAnswer:
 		return outcome{verdict: postponed}, false

@@ -139,6 +139,7 @@ func (s *scenario) changeBoot(node, verb string, args []string) (known bool) {
 		b.Phases = []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: s.Now}, {Phase: fleet.PhaseReady, At: s.Now}}
 		b.Image, b.Config, b.Health.Parts = s.next(node, fleet.Target{}).Image, s.State.HeldAt(node), "parts"
 		b.Files.System.Revision = cmp.Or(b.Config, s.State.LastEdit())
+		b.UserProcesses = new(false)
 		delete(s.Broken, node)
 	case "at": // its boot has come only as far as a phase
 		b.Phases = []fleet.PhaseEvent{{Phase: fleet.Phase(args[0]), At: b.Phases[0].At}}

@@ -181,6 +181,7 @@ func (s *site) boot(node string) {
 	b := fleet.Boot{Node: node, ID: s.Now.String(), LastSeen: s.Now, Image: s.next(node, fleet.Target{}).Image}
 	b.Phases = []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: s.Now}, {Phase: fleet.PhaseReady, At: s.Now}}
 	b.Config, b.MAC, b.Health.Parts, b.Health.BurnIn.Passed = s.config, fleet.MAC{2, node[1]}, "parts", "cpu"
+	b.UserProcesses = new(false)
 	if node == "c1" && s.hangs > 0 {
 		s.hangs, b.Phases[1].Phase = s.hangs-1, fleet.PhaseSwitched
 	}

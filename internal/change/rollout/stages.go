@@ -189,8 +189,11 @@ func (c Cluster) firstNeeded(one fleet.Rollout, n fleet.Node, stages []fleet.Sta
 		case stage == fleet.StageVerify:
 			needed = true
 		case stage != fleet.StageDrain || scheduled || KindOf(one).alwaysDrains:
-		case c.State.DrainingOf(n).Drain == "":
-			needed = false
+		case c.lacksDrain(n):
+			// Other stages check the evidence before each request. A write or a move begins with its entry in the log.
+			beginsAtOnce := one.Update != nil || one.Progress[n.Name].Moves
+			needsEvidence := c.mayHaveUsers(n) || beginsAtOnce && !c.isFresh(c.Latest[n.Name])
+			needed = needed && needsEvidence && !mayEndJobs(one, n.Name)
 		case c.Latest[n.Name].Node != "" && c.Latest[n.Name].Health.Withdrawal == "":
 			// An older agent drains its node only on its way to a reboot.
 			needed = needed && (!slices.Contains(stages, fleet.StageReboot) || one.Progress[n.Name].Moves)

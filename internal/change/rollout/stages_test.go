@@ -57,6 +57,7 @@ func (l *stageLab) reach(phase fleet.Phase, nodes ...string) {
 	for _, node := range nodes {
 		l.Latest[node] = fleet.Boot{Node: node, LastSeen: l.Now, Phases: []fleet.PhaseEvent{{Phase: phase, At: l.Now}}}
 	}
+	withUsers(l.Latest, new(false), nodes...)
 }
 
 func (l *stageLab) kill(nodes ...string) {

@@ -44,6 +44,8 @@ type RolloutView struct {
 
 	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
 
+	Harms []fleet.Harm `json:"harms,omitempty"` // only in the answer to its start
+
 	// Omitted are the nodes that an order has taken from it, with the reason. Those of the waves so far are in Skipped
 	// too, unless they are in Off.
 	Omitted []Wait `json:"omitted,omitempty"`

@@ -133,7 +133,10 @@ func (e *explainer) whyStarting(node string, _ int) string {
 }
 
 func (e *explainer) whyRebooting(node string, wave int) string {
-	return e.whyBooting(node, e.State.Updated(e.one, wave, e.Latest[node]))
+	if !e.State.Updated(e.one, wave, e.Latest[node]) {
+		return cmp.Or(e.whyUsed(node), e.whyBooting(node, false))
+	}
+	return e.whyBooting(node, true)
 }
 
 func (e *explainer) whyVerifying(node string, wave int) string {
@@ -173,6 +176,8 @@ func (e *explainer) whyDraining(node string, _ int) string {
 	e.lasting = cmp.Or(e.lasting, e.scheduled[node].Obstacle)
 	text := cmp.Or(e.scheduled[node].Reason, "draining until no job runs there")
 	switch b, hasScheduler := e.Latest[node], e.State.SchedulerOfName(node) != ""; {
+	case e.whyUsed(node) != "":
+		return e.whyUsed(node)
 	case KindOf(e.one).automatic && !nodestate.IsUp(b, e.Now):
 		text = "draining until the scheduler has lost the node too, and has no job there"
 	case e.scheduled[node].Reason != "":

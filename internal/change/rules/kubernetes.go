@@ -37,7 +37,7 @@ func kubernetesWarnings(c Change) []string {
 		if _, stays := c.After.Node(ref.Name); stays || ref.Kind != fleet.ObjectNode {
 			continue
 		}
-		if was, _ := before(ref.Name); was.Scheduler == fleet.SchedulerKubernetes {
+		if c.Before.SchedulerOfName(ref.Name) == fleet.SchedulerKubernetes {
 			nodes[left] = append(nodes[left], ref.Name)
 		}
 	}
@@ -52,9 +52,6 @@ func hazardsOf(s fleet.State, n fleet.Node) (hazards []string) {
 	if _, missing := s.Kubernetes(); missing != nil {
 		hazards = append(hazards, "no API server of Kubernetes is set, so no drain works, and no node of kubeadm can "+
 			"join; an admin sets it with samara kubernetes set")
-	}
-	if n.Scheduler == "" && n.Drain == "" && !s.Moves(n.Name, s) {
-		hazards = append(hazards, "nothing evicts pods before a reboot; add the setting --scheduler kubernetes")
 	}
 	for tag := range n.Tags {
 		if hint := phrase.Hint(tag, kubetags.Names); hint != "" && !slices.Contains(kubetags.Names, tag) {
@@ -89,13 +86,13 @@ func CheckMoves(c Change, runs func(node string) bool) error {
 
 // SchedulerWarnings warns of running nodes that a change leaves without a scheduler, and without a command that drains.
 func SchedulerWarnings(c Change, runs func(node string) bool) (warnings []string) {
-	left, resolve := map[fleet.Scheduler][]string{}, c.After.Resolver()
+	left := map[fleet.Scheduler][]string{}
 	for _, node := range c.Nodes {
 		was := c.Before.SchedulerOfName(node)
 		if was == "" || c.After.SchedulerOfName(node) != "" {
 			continue
 		}
-		if n, exists := resolve(node); exists && n.Drain == "" && runs(node) {
+		if n, exists := c.After.Node(node); exists && !c.After.DrainingOf(n).CanDrain() && runs(node) {
 			left[was] = append(left[was], node)
 		}
 	}

@@ -285,6 +285,9 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 func (r *Rollouts) commit(
 	leading context.Context, w *run, of fleet.Rollout, step fleet.StepRollout, c rollout.Cluster,
 ) bool {
+	if step.State == fleet.RolloutDone && of.Promote && step.Reason == "" {
+		step.Reason = r.whyNotPromoted(leading, of, step, c)
+	}
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
 	if _, ok := r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))); !ok {
 		return false
@@ -299,6 +302,20 @@ func (r *Rollouts) commit(
 	}
 	r.machines.record.wave(of, c.ByThemselves(of, step))
 	return true
+}
+
+// whyNotPromoted returns the harm that the promotion in the last step of a rollout would do to other nodes, or "".
+func (r *Rollouts) whyNotPromoted(
+	ctx context.Context, of fleet.Rollout, step fleet.StepRollout, c rollout.Cluster,
+) string {
+	after, err := c.State.Apply(fleet.Entry{Command: step, At: c.Now}, c.State.Revision()+1)
+	if err != nil {
+		return "" // the log refuses the step too
+	}
+	if _, err = r.view.Checker().ImageCheck(ctx, c.State, after); err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s was not promoted: %.500s; to promote it: samara rollout promote %s", of.Image, err, of.Name)
 }
 
 func (r *Rollouts) endRun(name string) {

@@ -36,7 +36,7 @@ func MaintenanceService(m fleet.Maintenance, b fleet.Boot, jobs scheduler.JobLis
 	return ServiceDrained
 }
 
-// IsDrained reports whether a node in the stage drain is known to have no jobs left, or has no means to drain.
+// IsDrained reports whether a node in the stage drain is known to have no jobs left.
 func IsDrained(state fleet.State, node string, b fleet.Boot, jobs scheduler.NodeJobs) bool {
 	if state.SchedulerOfName(node) != "" {
 		list, known := jobs[node]
@@ -46,7 +46,8 @@ func IsDrained(state fleet.State, node string, b fleet.Boot, jobs scheduler.Node
 		return true
 	}
 	n, _ := state.Node(node)
-	return state.DrainingOf(n).Drain == ""
+	isUnused := !MayHaveJobs(b) || b.UserProcesses != nil && !*b.UserProcesses
+	return state.DrainingOf(n).Drain == "" && isUnused
 }
 
 // service returns Liveness.Service of a node.

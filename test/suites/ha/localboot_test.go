@@ -87,7 +87,10 @@ func TestClusterWaitsForServersWithTheirOwnDisks(t *testing.T) {
 	}
 	expectSwitched()
 
-	at.samara(t, "cluster", "stop", "--yes")
+	at.refused(t, 2, []string{"no agent reports", "--end-jobs"}, "cluster", "stop", "--yes")
+	stop := at.detach(t, "cluster", "stop", "--deadline", "1d")
+	at.samara(t, "operation", "resume", stop, "--end-jobs")
+	at.samara(t, "operation", "watch", stop)
 	expectSwitched("login1 off", "nfs1 off")
 	expectLabels(0, 0, 2)
 	start := at.detach(t, "cluster", "start")

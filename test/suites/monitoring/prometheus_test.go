@@ -183,6 +183,7 @@ func bootSlowly(t *testing.T, c *lab.Controller, h *lab.Host) {
 	defer agent.Close()
 	report := fleet.Report{BootID: e.Manifest.BootID, Image: fleet.ImageRef{Name: "lab", Version: 1},
 		Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Age: 10 * time.Minute}, {Phase: fleet.PhaseReady}}}
+	report.UserProcesses = new(false)
 	request := client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Body: report}
 	check(t, agent.Call(ctx, request, new(fleet.ReportResponse)))
 }

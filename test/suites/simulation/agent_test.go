@@ -21,6 +21,9 @@ type agent struct {
 	wakeKey    []byte   // nil until it has enrolled
 	wakeUps    []uint64 // the times in those that it has taken
 
+	hadUsers      bool // at its last scan
+	reportedUsers bool // in the last report that has arrived, or that does not tell
+
 	draining  bool
 	rebooting bool
 	leaves    bool   // a command on the machine reboots it
@@ -174,7 +177,7 @@ func (m *machine) report(b *boot) fleet.Report {
 		r.Health.Withdrawal, r.Health.BurnIn = cmp.Or(b.withdrawal, fleet.WithdrawalPossible), b.burnIn
 		r.Health.Parts, r.Health.Flash, r.Health.PoweringOff = "parts", b.flash, b.powersOff
 		r.Faults, r.Notices, r.EndedFaults = b.findings.Faults, b.findings.Notices, b.findings.Ended
-		r.Health.RDMAPorts = b.findings.Ports
+		r.Health.RDMAPorts, r.UserProcesses = b.findings.Ports, new(m.hasJob())
 	}
 	return r
 }
@@ -197,6 +200,7 @@ func (m *machine) post(b *boot, r fleet.Report) (answer, bool) {
 				return answer{}
 			}
 			b.reported, b.hasReportedChecks = true, b.hasReportedChecks || r.Health.Checks != ""
+			b.reportedUsers = r.Health.Checks != "" && (r.UserProcesses == nil || *r.UserProcesses)
 			return answer{c.process.answerReport(m, r), c.process.state}
 		})
 		ok = ok && m.isKnownTo(a.state)

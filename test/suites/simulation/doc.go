@@ -25,6 +25,7 @@
 //   - Slurm: it starts jobs on nodes that are not drained, loses nodes that do not answer, and has outages and the
 //     drains of an administrator. Its power saving is left out. A second scheduler of the same kind stands for
 //     Kubernetes, so that nodes can move.
+//   - Users, who start jobs by hand on the machines that have neither a scheduler nor a drain command.
 //   - An operator, a careless person, and the receiver of a webhook.
 //
 // Controllers of earlier releases, images, overlays, certificates and the swarm are left out. So are the evictions
@@ -85,7 +86,10 @@
 //     the log counts only while nothing else is wrong.
 //   - Jobs: no operation that drains ends a job, unless Slurm has given it up, a controller showed the node as dead
 //     when the person asked, or a person has ordered its power-off since. A repair or a rollback is also excused on a
-//     node without a scheduler that no controller has heard pass its checks.
+//     node without a scheduler that no controller has heard pass its checks. On a node without any drain, a person may
+//     have accepted the harm, or the job has begun too late for the evidence: at most 30 s before its stage, and in the
+//     last 90 s unless the node is out of touch. Such a node counts as dead if it is out of touch and has last reported
+//     no users, and in a repair or a rollback whatever it has reported.
 //   - Outages: one begins only while a majority of the clocks is in its time, and pauses only once none can be. No
 //     deadline comes early, and no job is ended at one unless a person has asked for that. In the end, Slurm has just
 //     the reservations of the outages that are not over.

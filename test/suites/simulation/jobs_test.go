@@ -95,8 +95,26 @@ func (s *slurm) run() {
 		if s.up && (m.scheduled || m.drains) {
 			s.poll(m)
 		}
+		if m.lacksDrain() {
+			m.admitUser()
+		}
 	}
 	s.world.after(s.world.between(2*time.Second, 8*time.Second), s.run)
+}
+
+func (m *machine) lacksDrain() bool { return !m.scheduled && !m.drains }
+
+// admitUser now and then lets a user start a job by hand, whatever operations want. The agent reports each change.
+func (m *machine) admitUser() {
+	w, b := m.world, m.present()
+	if m.up && b.passed && !b.stopping && !m.hasJob() && w.chance(0.02) {
+		m.job = &job{b, w.now, w.now + w.between(time.Second, 3*w.scenario.longestJob)}
+		w.logf("a user works on %s until %s", b.id, m.job.ends)
+	}
+	if m.up && !m.oldAgent && b.hadUsers != m.hasJob() {
+		b.hadUsers = m.hasJob()
+		b.notify()
+	}
 }
 
 // poll asks the daemon of a machine, which starts after the health checks, and gives it a job if it may.
@@ -275,17 +293,28 @@ func (m *machine) wasOutOfTouch(since time.Duration) bool {
 // viewAge is how old the answer of the scheduler may be that a controller acts on.
 const viewAge = time.Minute
 
+// evidenceAge is how old the report may be that shows a node without a drain to be free of users.
+const evidenceAge = 15 * time.Second
+
 // checkJobEnd is called when an operation ends a boot.
 func (w *world) checkJobEnd(m *machine, o *order) {
 	if !m.hasJob() || o.Program()[0] != fleet.StageDrain {
 		return
 	}
+	now, _ := w.log.committed.State().Rollout(o.Name)
+	// Nothing keeps users from a node without a drain, so no evidence covers those who come at the last moment.
+	isUnseen := m.job.began > o.decided-evidenceAge-maxLateness
+	isLate := isUnseen && (w.now-m.job.began < knownWithin || m.wasOutOfTouch(m.job.began-knownWithin))
 	isUnasked := o.Purpose == fleet.PurposeRepair || len(o.Undoes) > 0
 	switch {
 	case !isUnasked && slices.Contains(w.shownDead[o.Name], m.name):
 	case o.EndingJobs: // see checkOutages
 	case m.offOrder.asked > w.started[o.Name]: // a person has decided
 	case isUnasked && !m.scheduled && !m.present().hasReportedChecks:
+	case m.lacksDrain() && (slices.Contains(o.MayEndJobs, m.name) || slices.Contains(now.MayEndJobs, m.name)):
+		w.note(o.Rollout, "jobs ended")
+	case m.lacksDrain() && isLate:
+	case m.lacksDrain() && (isUnasked || !m.present().reportedUsers) && m.wasOutOfTouch(w.now-knownWithin): // it is dead
 	default:
 		w.fail(jobEnded, "%s ends the job that %s began at %s", o, m.present().id, m.job.began)
 	}

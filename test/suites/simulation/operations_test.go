@@ -293,6 +293,11 @@ func (w *world) isTrulyBlocked(name string) bool {
 		return slices.ContainsFunc(w.machines, func(m *machine) bool {
 			return m.drains && !m.scheduled && m.powered && !m.up && !r.Progress[m.name].Stage.Ended()
 		})
+	case strings.HasPrefix(reason, "nothing can drain"):
+		return slices.ContainsFunc(w.machines, func(m *machine) bool {
+			isUnknown := m.oldAgent && m.up || m.powered && !m.up
+			return m.lacksDrain() && isUnknown && r.Concerns(m.name) && !slices.Contains(r.MayEndJobs, m.name)
+		})
 	case strings.HasPrefix(reason, "repairs have stopped"):
 		return w.hasOutbreak()
 	}

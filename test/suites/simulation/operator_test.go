@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/outage"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 )
 
 // The operator has two names, so that a BMC can tell plain commands from operations.
@@ -132,9 +133,23 @@ func (w *world) startRollout(q rollout.RolloutRequest, machines []*machine) {
 	q.Timeout = w.scenario.firmware + w.between(3*time.Minute, 5*time.Minute)
 	w.change(func(p *process) (fleet.Command, error) {
 		plan, err := p.cluster().Plan(q, func(string) ([]string, error) { return namesOf(machines), nil })
-		return fleet.StartRollout{Rollout: plan}, err
+		return w.accepting(p, plan), err
 	})
 	w.interfere(q.Name)
+}
+
+// accepting returns the start of a plan, with --end-jobs, or with a yes to the question about its harm. It also starts
+// some plans that controllers would refuse, since users may come a moment later, or an earlier release has started them.
+func (w *world) accepting(p *process, plan fleet.Rollout) fleet.Command {
+	var accepts harm.Acceptance
+	switch harms, _ := p.cluster().JobHarms(plan, nil); {
+	case w.calm || w.chance(0.15):
+		accepts = harm.Acceptance{string(fleet.HarmEndJobs)}
+	case len(harms) > 0 && w.chance(0.5):
+		accepts = harm.Acceptance{harms[0].ID}
+	}
+	_, plan.MayEndJobs = p.cluster().JobHarms(plan, accepts)
+	return fleet.StartRollout{Rollout: plan}
 }
 
 // interfere sometimes pauses and resumes an operation, or aborts it.
@@ -158,6 +173,9 @@ func (w *world) setRollout(name string, state fleet.RolloutState) {
 		if r, _ := p.state.Rollout(name); r.Purpose.IsClusterWide() && state == fleet.RolloutRunning {
 			set.Epoch = p.epoch.Name()
 		}
+		if r, _ := rollout.Find(p.state, name); state == fleet.RolloutRunning && w.chance(0.3) {
+			_, set.MayEndJobs = p.cluster().JobHarms(r, harm.Acceptance{string(fleet.HarmEndJobs)})
+		}
 		return set, nil
 	})
 }
@@ -170,7 +188,7 @@ func (w *world) startOperation(q rollout.OperationRequest, machines []*machine) 
 	w.change(func(p *process) (fleet.Command, error) {
 		plan, _, err := p.cluster().PlanOperation(q, func(string) ([]string, error) { return namesOf(machines), nil })
 		plan.Name = name
-		return fleet.StartRollout{Rollout: plan}, err
+		return w.accepting(p, plan), err
 	})
 	return name
 }
@@ -238,6 +256,9 @@ func (w *world) stopCluster() {
 	stop := rollout.OperationRequest{Purpose: fleet.PurposeClusterStop, NoDrain: w.chance(0.2)}
 	if stop.Schedule = w.someSchedule(true); stop.NoDrain {
 		stop.Deadline, stop.EndJobs = 0, false
+	}
+	if w.chance(0.15) { // as a UPS does
+		stop.Deadline, stop.EndJobs = rollout.AtOnce, true
 	}
 	w.carryOut(stop, nil)
 	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeClusterStart}, nil)

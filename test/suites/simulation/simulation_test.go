@@ -240,6 +240,7 @@ func tabulate(happened map[happening]int) string {
 	columns := []string{
 		"started", "done", "paused", "resumed", "aborted", "blocked", "paused by an outage",
 		"outage scheduled", "outage paused", "deadline", "nodes done", "nodes skipped", "nodes failed", "power cut",
+		"jobs ended",
 	}
 	kinds := map[string]bool{}
 	for h := range happened {

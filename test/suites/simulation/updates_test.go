@@ -50,7 +50,7 @@ func (w *world) update(name string, u fleet.Update) {
 		Waves:   slices.Concat([][]string{nodes[:1]}, slices.Collect(slices.Chunk(nodes[1:], 8))),
 		Timeout: w.scenario.firmware + w.between(4*time.Minute, 6*time.Minute),
 	}
-	w.change(func(*process) (fleet.Command, error) { return fleet.StartRollout{Rollout: plan}, nil })
+	w.change(func(p *process) (fleet.Command, error) { return w.accepting(p, plan), nil })
 	w.interfere(name)
 }
 
