@@ -324,6 +324,8 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 	}
 	return m.withPrefetchers(m.withServers(map[string]fleet.Boot{
 		"n2": {ID: "b2", Node: "n2", MAC: fleet.MAC{2, 0, 0, 0, 0, 2}, LastSeen: time.Now(), Image: runs,
+			UserProcesses: new(false),
+
 			Wipe:   m.wipeReport.Load(),
 			Phases: append(phases, fleet.PhaseEvent{Phase: fleet.PhaseReady, At: m.began.Add(11 * time.Second)}),
 			Health: fleet.HealthReport{Hardware: fleet.Hardware{

@@ -114,6 +114,7 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 	}
 	if powerplan.Interrupts(action) {
 		yesFlag(cmd, &o.yes)
+		harmFlags(cmd, fleet.HarmEndJobs)
 	}
 	if action != power.Status {
 		cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the nodes, their states and their BMCs, and send nothing")

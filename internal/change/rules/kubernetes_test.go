@@ -80,7 +80,7 @@ func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 	}{
 		"no API server":     {nodeIn(""), worker, "node n1: no API server of Kubernetes is set"},
 		"still none":        {nodeIn(fleet.SchedulerKubernetes), worker, ""},
-		"no scheduler":      {server, nodeIn("", fleet.KubernetesOverlay), "node n1: nothing evicts pods"},
+		"no scheduler":      {server, nodeIn("", fleet.KubernetesOverlay), ""},
 		"a misspelt tag":    {server, misspelt, "node n1: Samara does not read the tag kubernetes-taints; did you"},
 		"another name":      {worker, renamed, "node n1: if Kubernetes has a Node of this name"},
 		"a complete worker": {server, worker, ""},

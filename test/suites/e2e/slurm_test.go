@@ -86,22 +86,23 @@ func TestRolloutAroundSlurmJobs(t *testing.T) {
 	})
 	kernel := s.in(t, g, "touch /tmp/finish; cat /proc/sys/kernel/random/boot_id")
 	await("COMPLETED\nPENDING", jobs...)
-	b := s.awaitVersion(t, g, vm, 2)
+	s.awaitVersion(t, g, vm, 2)
 	await("COMPLETED", append(jobs, "--jobs=4")...)
-	var n fleet.Node
-	if err := s.controller.Ask(t.Context(), &n, "node", "show", g.Name); err != nil {
-		t.Fatal(err)
-	}
-	settings.Observe(t, n, "undrain", b.Phases[len(b.Phases)-1].Detail)
 
 	if out := s.mustRun(t, "rollout", "start", debian+":2", g.Name); !strings.Contains(out, "nothing to do") {
 		t.Errorf("the same rollout again: %s", out)
 	}
 
-	// A second soft reboot, of a node that an administrator has drained.
+	// A second soft reboot, of a node that an administrator has drained, with the commands as settings.
+	s.mustRun(t, "node", "set", g.Name, "--drain", "samara-slurm drain", "--undrain", "samara-slurm undrain")
+	var n fleet.Node
+	if err := s.controller.Ask(t.Context(), &n, "node", "show", g.Name); err != nil {
+		t.Fatal(err)
+	}
 	slurm("scontrol", "update", "nodename=n1", "state=drain", "reason=fan")
 	s.mustRun(t, "rollout", "start", debian+":1", g.Name, "--yes")
-	s.awaitVersion(t, g, vm, 1)
+	b := s.awaitVersion(t, g, vm, 1)
+	settings.Observe(t, n, "undrain", b.Phases[len(b.Phases)-1].Detail)
 	await("drained, fan", node...)
 	if got := s.in(t, g, "cat /proc/sys/kernel/random/boot_id; ls /sys/block/loop*/loop/backing_file | wc -l; ! ls /version2"); got != kernel+"\n1" {
 		t.Errorf("after two soft reboots, the kernel's boot id and the number of images in RAM are %q, want %s and 1\n%s", got, kernel, vm.Console.Tail(40))
