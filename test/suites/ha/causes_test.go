@@ -572,8 +572,9 @@ var causes = map[problem.Code]cause{
 	"quarantine-limit": {in: nodeScene, node: "broken2",
 		make: func(t *testing.T, x *trial) {
 			x.samara(t, "profile", "add", "pair")
-			x.other("broken1").boot(t, losesDIMM, "--profile", "pair")
-			x.boot(t, losesDIMM, "--profile", "pair")
+			losesOne := func(r *fleet.Report) { r.Faults = []fleet.Fault{badDIMM("b.1", "D7")} }
+			x.other("broken1").boot(t, losesOne, "--profile", "pair")
+			x.boot(t, losesOne, "--profile", "pair")
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node set broken2 --on-fault quarantine") }},
 	"fabric-failing": {in: nodeScene, node: "linked1",
