@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"errors"
 	"net/netip"
 	"testing"
 
@@ -10,7 +9,7 @@ import (
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
-func TestAgentOfAnEarlierReleaseGetsAWipeSettingOnlyForDisksThatMayBeErased(t *testing.T) {
+func TestAgentOfAnEarlierReleaseUsesItsDisksOnlyIfTheyMayBeErased(t *testing.T) {
 	t.Parallel()
 	holding := func(content string) *fleet.DiskInventory {
 		d := fleet.FoundDisk{Name: "sda", Serial: "A", Size: 1 << 40, SectorSize: 512}
@@ -20,13 +19,13 @@ func TestAgentOfAnEarlierReleaseGetsAWipeSettingOnlyForDisksThatMayBeErased(t *t
 	for name, c := range map[string]struct {
 		wipe, agent bool
 		found       *fleet.DiskInventory
-		want        error
+		usesDisks   bool
 	}{
-		"foreign data":      {true, false, holding("xfs"), fleet.ErrStaleBoot},
-		"unknown disks":     {true, false, nil, fleet.ErrStaleBoot},
-		"a blank disk":      {true, false, holding(""), nil},
-		"no wipe setting":   {false, false, holding("xfs"), nil},
-		"the present agent": {true, true, holding("xfs"), nil},
+		"foreign data":      {true, false, holding("xfs"), false},
+		"unknown disks":     {true, false, nil, false},
+		"a blank disk":      {true, false, holding(""), true},
+		"no wipe setting":   {false, false, holding("xfs"), true},
+		"the present agent": {true, true, holding("xfs"), true},
 	} {
 		a, state, _ := newAgents(t)
 		n, _ := state.Node("n2")
@@ -40,8 +39,10 @@ func TestAgentOfAnEarlierReleaseGetsAWipeSettingOnlyForDisksThatMayBeErased(t *t
 		r := enrollRequest(t, n.Interfaces[0].MAC)
 		r.Releases = c.agent
 		got, err := a.Enroll(t.Context(), requestOf("", netip.MustParseAddrPort("10.0.0.10:700")), r)
-		if !errors.Is(err, c.want) || err == nil && (got.Manifest.Released == nil || len(got.Manifest.Released) > 0) {
-			t.Errorf("%s: got the release %#v, %v; want an empty one or %v", name, got.Manifest.Released, err, c.want)
+		m := got.Manifest
+		if err != nil || m.Released == nil || len(m.Released) > 0 || (m.Wipe == nil) != c.usesDisks ||
+			m.Wipe != nil && m.Wipe.Failure == "" {
+			t.Errorf("%s: got the release %#v and the wipe %+v, %v", name, m.Released, m.Wipe, err)
 		}
 	}
 }
