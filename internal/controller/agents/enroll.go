@@ -135,12 +135,10 @@ func (a *Service) issue(
 		}
 	}
 	manifest, err := a.manifest(state, cluster, node, iface, network, r)
-	if err == nil {
-		manifest.Released, err = a.released(state, manifest, r.Releases || kept != "")
-	}
 	if err != nil {
 		return fleet.EnrollResponse{}, err
 	}
+	a.addReleases(state, &manifest, r.Releases || kept != "")
 	authority, err := a.Authority(cluster)
 	if err != nil {
 		return fleet.EnrollResponse{}, err
