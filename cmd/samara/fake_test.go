@@ -340,6 +340,8 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 
 func (m *fakeController) Crashes() map[string]time.Time { return nil }
 
+func (m *fakeController) Broken() map[string]fleet.Boot { return nil }
+
 func (m *fakeController) PrecedenceOf(_ string, at time.Time) observe.Precedence {
 	return observe.Precedence{At: at}
 }
