@@ -121,7 +121,7 @@ func TestStoredDiskSettingsWaitForTheSwitch(t *testing.T) {
 	s := start(t)
 	for _, on := range []bool{false, true, false} {
 		var err error
-		if s, err = s.Apply(Entry{Command: EnableDisks{on}, At: noon}, s.Revision()+1); err != nil {
+		if s, err = s.Apply(Entry{Command: EnableDisks{Enabled: on}, At: noon}, s.Revision()+1); err != nil {
 			t.Fatal(err)
 		}
 		if got := s.DiskLayoutOf(n); got.IsZero() == on {

@@ -29,7 +29,7 @@ const Format = 19
 // which it was frozen. Entries and snapshots have the draft of their format.
 //
 // This line is written by: go test ./fleet -run Recorded -record
-const Drafts = "18-c042443e 19-c81ad11e"
+const Drafts = "18-c042443e 19-f6937a7d"
 
 // ErrDraft means that another program gives another content to a format than this one.
 var ErrDraft = errors.New("a format changes between development versions until a release freezes it")

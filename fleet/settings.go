@@ -37,8 +37,8 @@ type Settings struct {
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" heading:"distribution" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
 	Group           string              `json:"group,omitempty" check:"name" heading:"labels" redact:"none" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
 	Kexec           *bool               `json:"kexec,omitempty" heading:"image" applied:"rolloutOutlivesTheLeader" doc:"whether samara reboot and rollouts start the next kernel without the firmware; default: false"`
-	Drain           string              `json:"drain,omitempty" redact:"command" check:"command" heading:"health" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"`
-	Undrain         string              `json:"undrain,omitempty" redact:"command" check:"command" heading:"health" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`
+	Drain           string              `json:"drain,omitempty" redact:"command" check:"command" heading:"health" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there; default: that of the overlay slurm"`
+	Undrain         string              `json:"undrain,omitempty" redact:"command" check:"command" heading:"health" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks; default: that of the overlay slurm"`
 	Hardware        Hardware            `json:"hardware,omitzero" heading:"hardware"`
 	Checks          map[string]string   `json:"checks,omitempty" redact:"command" needs:"reboot" max:"32" heading:"health" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
 	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" check:"duration=1h" default:"5m" heading:"health" redact:"none" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
@@ -72,7 +72,7 @@ type Settings struct {
 
 	LegacySoftReboot *bool `json:"legacy_soft_reboot,omitempty" since:"12" heading:"image" applied:"TestLegacySoftReboot" doc:"whether rollouts may use a soft reboot although the node's systemd is older than 254; default: false"`
 
-	Scheduler Scheduler `json:"scheduler,omitempty" since:"13,kubernetes=17" values:"slurm,kubernetes,none" heading:"health" applied:"TestMaintenanceWaitsForJobs" doc:"slurm or kubernetes, if controllers are to drain the node there and return it; default: none"`
+	Scheduler Scheduler `json:"scheduler,omitempty" since:"13,kubernetes=17" values:"slurm,kubernetes,none" heading:"health" applied:"TestMaintenanceWaitsForJobs" doc:"slurm or kubernetes, if controllers are to drain the node there and return it; default: kubernetes with the overlay samara.kubernetes"`
 
 	After []string `json:"after,omitempty" since:"13" field:"negatable" heading:"operations" redact:"none" applied:"TestClusterStopsAndStartsInOrder" doc:"profiles whose nodes must be ready before an operation starts the node, and that stop after it"`
 
