@@ -113,8 +113,6 @@ func (m *memory) Crashes() map[string]time.Time { return nil }
 
 func (m *memory) Broken() map[string]fleet.Boot { return nil }
 
-func (m *memory) Broken() map[string]fleet.Boot { return nil }
-
 func (m *memory) PrecedenceOf(_ string, at time.Time) observe.Precedence {
 	return observe.Precedence{At: at}
 }
