@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/lib/gcdelay"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
@@ -56,7 +57,7 @@ overlays/NAME/samara-overlay.yaml.`,
 	f.add(cmd)
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
-	harmFlags(cmd, configHarms()...)
+	harmFlags(cmd, harm.Kinds()...)
 	return cmd
 }
 

@@ -30,11 +30,6 @@ func harmFlags(cmd *cobra.Command, kinds ...fleet.HarmKind) {
 // settingHarms returns the kinds of harm that new settings of nodes can cause.
 func settingHarms() []fleet.HarmKind { return []fleet.HarmKind{fleet.HarmEraseData, fleet.HarmEndJobs} }
 
-// configHarms returns the kinds of harm that a change can cause which replaces or deletes whole objects.
-func configHarms() []fleet.HarmKind {
-	return append(settingHarms(), fleet.HarmRestoreAccess, fleet.HarmDropChanges)
-}
-
 // acceptFlags accepts the kinds of harm that the flags of a command name.
 func (a *app) acceptFlags(cmd *cobra.Command) {
 	for _, kind := range harm.Kinds() {

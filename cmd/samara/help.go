@@ -111,8 +111,8 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		}
 		headings = fieldHeadings()
 	}
-	return append(headings, heading{"General", "all dry-run yes erase-data end-jobs expose-secrets restore-access drop-changes " +
-		"message if request-timeout help help-all"})
+	const general = "all dry-run yes erase-data end-jobs message if request-timeout help help-all"
+	return append(headings, heading{"General", general})
 }
 
 // fieldHeadings returns the headings for the flags of nodes and profiles. A field stands under the key in its tag

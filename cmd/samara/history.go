@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
@@ -157,7 +158,7 @@ changes nothing. A revert that deletes something asks first.`,
 	}
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
-	harmFlags(cmd, configHarms()...)
+	harmFlags(cmd, harm.Kinds()...)
 	return cmd
 }
 
@@ -209,7 +210,7 @@ themselves come back with a deleted node, and otherwise stay, also with --secret
 	yesFlag(cmd, &yes)
 	cmd.Flags().BoolVar(&secrets, "secrets", false, "also restore secret files")
 	changeFlags(cmd, &o)
-	harmFlags(cmd, configHarms()...)
+	harmFlags(cmd, harm.Kinds()...)
 	return cmd
 }
 

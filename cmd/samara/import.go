@@ -45,7 +45,7 @@ func (i *importer) flags(cmd *cobra.Command) {
 // siteFlags is flags for the import of a whole site.
 func (i *importer) siteFlags(cmd *cobra.Command) {
 	i.flags(cmd)
-	harmFlags(cmd, fleet.HarmRestoreAccess)
+	harmFlags(cmd, fleet.HarmExposeSecrets, fleet.HarmRestoreAccess)
 	i.isSite = true
 	f := cmd.Flags()
 	f.BoolVar(&i.noImages, "no-images", false,

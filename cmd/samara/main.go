@@ -288,8 +288,8 @@ single quotes:
   &profile=gpu  &rack!=r1              only those with a profile, or with a field's value
   !n7  !@rack3                         except these
 
-Exit status: 0 on success, 2 if the input is invalid (nothing was changed), 1
-for any other error.
+Exit status: 0 on success, 2 if the input is invalid or a harm is not accepted
+(nothing was changed), 1 for any other error.
 
 The packages contain the manual: /usr/share/doc/samara/html/index.html`
 	root.Version = fmt.Sprintf("%s (%s, %s)", e.version, runtime.Version(), runtime.GOARCH)

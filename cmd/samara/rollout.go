@@ -191,13 +191,16 @@ changes.`,
 	}
 	cmd.Args, cmd.ValidArgsFunction = cobra.MinimumNArgs(1), a.completeNodes
 	changeFlags(cmd, &o)
+	if !hold {
+		harmFlags(cmd, fleet.HarmEndJobs)
+	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
 		held, err := api.HoldNodes.Send(ctx, c, api.HoldRequest{Select: joinArgs(args), Hold: hold}, o)
 		text := fleet.FoldNames(held.Names) + ": " + done
 		if o.DryRun {
 			text += " (dry run)"
 		}
-		return result{data: held, text: text + "\n"}, err
+		return result{data: held, text: text + "\n" + harmLines(held.Harms)}, err
 	})
 }
 

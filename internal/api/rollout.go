@@ -37,7 +37,7 @@ var (
 	ListReports = Endpoint[None, []rollout.ListedOperation]{route: "GET /v1/reports", allow: viewers, scoped: true,
 		reads: consistentRead,
 		doc:   "The rollouts and other operations whose reports are frozen, the one that ended last first."}
-	HoldNodes = Endpoint[HoldRequest, fleet.HoldNodes]{route: "POST /v1/nodes/hold", allow: operators, changes: true,
+	HoldNodes = Endpoint[HoldRequest, HoldResult]{route: "POST /v1/nodes/hold", allow: operators, changes: true,
 		doc: "Hold nodes at the present configuration until a rollout moves them, or end that."}
 )
 
@@ -69,6 +69,12 @@ func (h RolloutHandler) Routes() []Route {
 type HoldRequest struct {
 	Select string `json:"select"` // nodes, as in package selection
 	Hold   bool   `json:"hold"`
+}
+
+// A HoldResult is the nodes that a HoldRequest has held or let go.
+type HoldResult struct {
+	fleet.HoldNodes
+	Harms []fleet.Harm `json:"harms,omitempty"` // as in Change
 }
 
 // A RolloutChange is the state that a rollout is to have.
@@ -180,16 +186,17 @@ func (h RolloutHandler) planRollout(
 	return plan, c.LeftOut(selected), err
 }
 
-func (h RolloutHandler) holdNodes(ctx context.Context, r *Request, q HoldRequest) (fleet.HoldNodes, error) {
+func (h RolloutHandler) holdNodes(ctx context.Context, r *Request, q HoldRequest) (HoldResult, error) {
 	names, err := r.selectNodes(q.Select)
 	if err == nil && q.Hold { // no rollout would end their holds
 		names, err = rollout.WithoutLocalBoot(r.State, names)
 	}
-	c := fleet.HoldNodes{Names: names, Hold: q.Hold}
-	if err == nil {
-		_, err = h.Changer.Change(ctx, r, c)
+	if err != nil {
+		return HoldResult{}, err
 	}
-	return c, err
+	c := fleet.HoldNodes{Names: names, Hold: q.Hold}
+	done, err := h.Changer.Change(ctx, r, c)
+	return HoldResult{c, done.Harms}, err
 }
 
 func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutChange) (RolloutView, error) {

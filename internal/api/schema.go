@@ -176,6 +176,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[events.Event]():         "EventsEvent",
 	reflect.TypeFor[fleet.NextBoot]():       "FleetNextBoot",
 	reflect.TypeFor[fleet.Seeding]():        "FleetSeeding",
+	reflect.TypeFor[HoldResult]():           "HoldNodes",
 	reflect.TypeFor[inventory.Difference](): "InventoryDifference",
 	reflect.TypeFor[inventory.Outlier]():    "InventoryOutlier",
 	reflect.TypeFor[packages.Group]():       "PackageGroup",

@@ -2,7 +2,7 @@
 // that start them.
 
 import { actionButton, confirm } from "./action.js";
-import { call } from "./api.js";
+import { call, withQuery } from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, nanoseconds, number, parseSelection } from "./format.js";
 import { cluster, load, may } from "./live.js";
@@ -202,14 +202,15 @@ export async function planStart(verb, path, request) {
   /** @type {Api.RolloutView} */
   const view = await call("POST", `${path}?dry_run=1`, request);
   const { question, command, nodes = 0, operation, request: rollout } = view.description ?? {};
-  const act = async () => {
+  const act = async (/** @type {string[]} */ accept) => {
     /** @type {Api.RolloutView} */
-    const started = await call("POST", path, operation ?? rollout);
+    const started = await call("POST", withQuery(path, { accept }), operation ?? rollout);
     location.hash = href("operations", started.name);
     return undefined;
   };
   const dangerous = view.stages?.some((stage) => ["shutdown", "off", "cycle", "reset"].includes(stage));
-  return { content: status(view), question, label: `${verb} ${count(nodes, "node")}`, command, dangerous, act };
+  const label = `${verb} ${count(nodes, "node")}`;
+  return { content: status(view), question, label, command, dangerous, harms: view.harms, act };
 }
 
 function wholeCluster() {
