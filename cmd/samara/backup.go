@@ -75,8 +75,11 @@ any of its machines. The file is only readable by its owner. Keep it that way.`,
 			}); err != nil {
 				return fmt.Errorf("backup: %w", err)
 			}
-			data := map[string]any{"file": name, "bytes": n, "blobs": images != api.NoImages, "complete": b.Gaps() == ""}
-			if err := a.print(cmd, result{data: data, text: fmt.Sprintf("wrote backup %s: %s\n", name, size(n))}); err != nil {
+			written := result{
+				data: map[string]any{"file": name, "bytes": n, "blobs": images != api.NoImages, "complete": b.Gaps() == ""},
+				text: fmt.Sprintf("wrote backup %s: %s\n", name, size(n)),
+			}
+			if err := a.print(cmd, written); err != nil {
 				return err
 			}
 			if kept != "" {

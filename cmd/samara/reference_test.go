@@ -299,6 +299,9 @@ func settingsTable(t *testing.T, root *cobra.Command, kind, section string, obje
 	}
 	text := record.Head("field", "type", "flag", "key in YAML", "description")
 	for _, s := range settingsIn(object, "", "") {
+		if s.Tag.Get("field") == "-" { // It is only stored, and nobody can set it.
+			continue
+		}
 		checkKey(t, section+s.key)
 		name := strings.ReplaceAll(s.path[strings.LastIndex(s.path, ".")+1:], "_", "-")
 		name = cmp.Or(map[string]string{

@@ -95,6 +95,7 @@ declare namespace Api {
     settings?: string;
     swarm: SwarmReport;
     user_ports?: number;
+    user_processes?: boolean;
     wipe?: WipeReport;
   }
   interface BootImage {
@@ -171,6 +172,7 @@ declare namespace Api {
     changed: Difference[] | null;
     dry_run?: boolean;
     effects?: Effect[];
+    harms?: Harm[];
     held?: string[];
     kept?: string[];
     not_running?: string[];
@@ -187,6 +189,7 @@ declare namespace Api {
     conditions: string[] | null;
     consequences?: string[];
     digest?: string;
+    harms?: Harm[];
     inherited?: Difference[];
     objects: number;
     question?: string;
@@ -214,6 +217,7 @@ declare namespace Api {
     cleared: MachineFaults[] | null;
     dry_run?: boolean;
     effects?: Effect[];
+    harms?: Harm[];
     held?: string[];
     kept?: string[];
     not_running?: string[];
@@ -355,6 +359,7 @@ declare namespace Api {
     code: string;
     error: string;
     field?: string;
+    harms?: Harm[];
     object?: Ref;
     reason?: string;
   }
@@ -402,6 +407,7 @@ declare namespace Api {
     settings: Provenance[] | null;
   }
   interface Fault {
+    actionable?: boolean;
     hardware?: HardwareError;
     kind: string;
     name: string;
@@ -509,10 +515,18 @@ declare namespace Api {
     serial?: string;
     slot: string;
   }
+  interface Harm {
+    id: string;
+    kind: string;
+    objects: string[] | null;
+    text: string;
+  }
   interface HealthReport {
     burn_in?: BurnInReport;
+    by_default?: boolean;
     checks?: string;
     compared?: boolean;
+    counts_link_losses?: boolean;
     failure?: string;
     flash?: FlashReport;
     hardware?: Hardware;
@@ -537,6 +551,7 @@ declare namespace Api {
     why?: string;
   }
   interface HoldNodes {
+    harms?: Harm[];
     hold: boolean;
     names: string[] | null;
   }
@@ -1057,6 +1072,7 @@ declare namespace Api {
   }
   interface PowerPlan {
     action: string;
+    boots?: string;
     command: string;
     confirm: boolean;
     left_out?: PowerResult[];
@@ -1067,6 +1083,7 @@ declare namespace Api {
   }
   interface PowerRequest {
     action: string;
+    boots?: string;
     force?: boolean;
     nodes: string[] | null;
   }
@@ -1247,6 +1264,7 @@ declare namespace Api {
     changed: Difference[] | null;
     dry_run?: boolean;
     effects?: Effect[];
+    harms?: Harm[];
     held?: string[];
     kept?: string[];
     not_running?: string[];
@@ -1325,6 +1343,7 @@ declare namespace Api {
     forgiven?: number;
     freezing?: boolean;
     frozen?: boolean;
+    harms?: Harm[];
     image?: string;
     in_maintenance?: string[];
     jobs?: JobGroup[];
@@ -1332,6 +1351,7 @@ declare namespace Api {
     left_out?: Record<string, Omission>;
     limits?: string[];
     max_failures: number;
+    may_end_jobs?: string[];
     method?: string;
     moves?: string[];
     name: string;
@@ -1422,6 +1442,7 @@ declare namespace Api {
     forgiven?: number;
     freezing?: boolean;
     frozen?: boolean;
+    harms?: Harm[];
     image?: string;
     in_maintenance?: string[];
     jobs?: JobGroup[];
@@ -1429,6 +1450,7 @@ declare namespace Api {
     left_out?: Record<string, Omission>;
     limits?: string[];
     max_failures: number;
+    may_end_jobs?: string[];
     method?: string;
     moves?: string[];
     name: string;
@@ -1555,6 +1577,7 @@ declare namespace Api {
     command?: string;
     dry_run?: boolean;
     effects?: Effect[];
+    harms?: Harm[];
     held?: string[];
     kept?: string[];
     not_running?: string[];
@@ -1587,6 +1610,7 @@ declare namespace Api {
     waves: WaveSummary[] | null;
   }
   interface StoredFault {
+    actionable?: boolean;
     boot?: string;
     cleared_by?: string;
     ended?: string;
