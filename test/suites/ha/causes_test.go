@@ -84,6 +84,16 @@ var causes = map[problem.Code]cause{
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, fmt.Sprintf("samara image import --stage %s lost", x.images["lost"]))
 		}},
+	"image-secret": {in: nodeScene, subject: "leaky",
+		make: func(t *testing.T, x *trial) {
+			root := t.TempDir()
+			must(t, os.CopyFS(root, fstest.MapFS{"etc/munge/munge.key": {Data: []byte("made up")}}))
+			x.voters[0].execute(t, "tar", "-C", root, "-xf", x.images[x.image(t, "leaky")])
+			x.samara(t, "image", "import", root, "leaky", "--stage", "--expose-secrets")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.samara(t, append(x.fourth.suggested(t, x.said, "samara image delete leaky:2"), "--yes")...)
+		}},
 	"loaders-missing": {in: nodeScene, subject: "plain:1", node: "shimless", own: true,
 		make: func(t *testing.T, x *trial) { x.add(t, "--secure-boot", "--image", x.image(t, "plain")) },
 		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara node set shimless --secure-boot=false") }},

@@ -47,7 +47,7 @@ func TestDirectoryOfAReleaseOpensWhole(t *testing.T) {
 		for _, route := range f.list(t, "api.json") {
 			route := route.(map[string]any)
 			path := route["path"].(string)
-			wantSame(t, "GET "+path, withoutRevision(route["answer"]), get(t, socket, path))
+			wantSame(t, "GET "+path, withoutRemovedSettings(withoutRevision(route["answer"])), get(t, socket, path))
 		}
 		_, err := store.Propose(t.Context(), fleet.Entry{Command: fleet.Put(fleet.Node{Name: "added"})})
 		must(t, err)
@@ -55,6 +55,16 @@ func TestDirectoryOfAReleaseOpensWhole(t *testing.T) {
 			t.Errorf("format after a change that needs no other: got %d, want %d", got, state.Format())
 		}
 	})
+}
+
+// withoutRemovedSettings removes the switch hardware_faults from a configuration. The state keeps it, but it is no
+// setting, so exports leave it out.
+func withoutRemovedSettings(answer any) any {
+	object, _ := answer.(map[string]any)
+	if cluster, ok := object["cluster"].(map[string]any); ok {
+		delete(cluster, "hardware_faults")
+	}
+	return answer
 }
 
 // withoutRevision removes the revision of an answer as a whole: it rises with each election.
