@@ -57,7 +57,8 @@ func TestTheOverlayAndTheTagMakeARolloutWaitForAJob(t *testing.T) {
 	m.off()
 	s.samara(t, "node", "set", "w1", "--runtime-overlays", "slurm", "--tag", "slurm=RealMemory=100")
 	const script = "/usr/local/sbin/samara-slurm"
-	must(t, os.WriteFile(s.slurm.Path("/tmp/script"), []byte(s.samara(t, "overlay", "render", "w1", script)), 0o644))
+	content := s.fourth.samara(t, "overlay", "render", "w1", script)
+	must(t, os.WriteFile(s.slurm.Path("/tmp/script"), []byte(content), 0o644))
 	s.sh(t, "install -D /tmp/script "+script+"; slurmd -N w1")
 	const state = "sinfo --noheader --format=%T"
 	s.awaitSlurm(t, state, "idle")
@@ -83,7 +84,7 @@ func TestTheOverlayAndTheTagMakeARolloutWaitForAJob(t *testing.T) {
 	s.samara(t, "rollout", "start", "--reboot", "w1", "--name", "kernel", "--yes")
 	s.awaitSlurm(t, state, "draining")
 	eventually(t, "the rollout to wait", func() (bool, string) {
-		status := s.samara(t, "rollout", "status")
+		status := s.fourth.samara(t, "rollout", "status")
 		return strings.Contains(status, "w1: jobs run there"), status
 	})
 	if boots.Load() != 1 {
