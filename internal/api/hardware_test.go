@@ -37,6 +37,7 @@ func TestAnUpdateStartsOnlyAsItWasShown(t *testing.T) {
 	propose(t, rig.memory, fleet.Put(n))
 	rig.latest["n1"] = fleet.Boot{
 		ID: "b1", Node: "n1", LastSeen: now, Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseReady, At: now}},
+		UserProcesses: new(false),
 	}
 	c, q := rig.local(t), rollout.RolloutRequest{BIOS: true, Select: "n1"}
 	allow := Patch{Kind: fleet.ObjectCluster, Set: []patch.FieldValue{{Field: "bios_write", Value: "true"}}}
