@@ -19,8 +19,8 @@ import (
 )
 
 // runInSlurm is the agent of one boot, which runs the drain and undrain commands that it gets beside the real slurmd.
-// It returns when the node reboots, or ctx ends.
-func (s slurmScene) runInSlurm(ctx context.Context, t *testing.T, e lab.Enrollment) {
+// It has started some time ago, and returns when the node reboots or ctx ends.
+func (s slurmScene) runInSlurm(ctx context.Context, t *testing.T, e lab.Enrollment, age time.Duration) {
 	run := func(command string) bool {
 		out, err := s.slurm.Run(ctx, "PATH=/usr/local/sbin:$PATH; "+command)
 		if err != nil && ctx.Err() == nil {
@@ -34,8 +34,11 @@ func (s slurmScene) runInSlurm(ctx context.Context, t *testing.T, e lab.Enrollme
 	var drained atomic.Bool
 	var draining sync.WaitGroup
 	defer draining.Wait()
-	for r := soundReport(e.Manifest); retry.Sleep(ctx, 500*time.Millisecond) == nil; {
+	r, started := soundReport(e.Manifest), time.Now().Add(-age)
+	for retry.Sleep(ctx, 500*time.Millisecond) == nil {
 		var answer fleet.ReportResponse
+		r.Uptime = time.Since(started)
+		r.Phases[0].Age = r.Uptime
 		r.Rebooting = drained.Load()
 		request := client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Body: r, Idempotent: true}
 		if err := agent.Call(ctx, request, &answer); err == nil && r.Rebooting {
@@ -52,10 +55,7 @@ func (s slurmScene) runInSlurm(ctx context.Context, t *testing.T, e lab.Enrollme
 func TestTheOverlayAndTheTagMakeARolloutWaitForAJob(t *testing.T) {
 	t.Parallel()
 	s := newSlurmScene(t, "implied", "NodeName=w1 Port=7001\nPartitionName=all Nodes=ALL Default=YES")
-	s.other("w1").boot(t, sound)
-	m := s.machines["w1"]
-	m.off()
-	s.samara(t, "node", "set", "w1", "--runtime-overlays", "slurm", "--tag", "slurm=RealMemory=100")
+	m := s.other("w1").add(t, "--runtime-overlays", "slurm", "--tag", "slurm=RealMemory=100")
 	const script = "/usr/local/sbin/samara-slurm"
 	content := s.fourth.samara(t, "overlay", "render", "w1", script)
 	must(t, os.WriteFile(s.slurm.Path("/tmp/script"), []byte(content), 0o644))
@@ -67,10 +67,12 @@ func TestTheOverlayAndTheTagMakeARolloutWaitForAJob(t *testing.T) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
+		age := time.Minute // a rollout takes a boot of the last seconds for one of its own
 		for ctx := t.Context(); retry.Sleep(ctx, 100*time.Millisecond) == nil; {
 			if e, err := s.fourth.enroll(ctx, m.Host); err == nil { // else it tries again, as firmware does
 				boots.Add(1)
-				s.runInSlurm(ctx, t, e)
+				s.runInSlurm(ctx, t, e, age)
+				age = 0
 			}
 		}
 	})
