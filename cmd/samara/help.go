@@ -105,14 +105,19 @@ func flagHeadings(cmd *cobra.Command) []heading {
 			{"Waves", "canaries wave group-by"},
 			{"Failures", "timeout max-failures rollback"},
 		}
+	case "samara apply":
+		headings = []heading{{"Files", "file prune overwrite"}}
+	case "samara import warewulf", "samara import xcat":
+		headings = []heading{{"What to import", "release no-images remove-secrets overwrite compare"}}
 	default:
 		if cmd.Flags().Lookup("kernel-arg") == nil {
 			return nil
 		}
 		headings = fieldHeadings()
 	}
-	const general = "all dry-run yes erase-data end-jobs message if request-timeout help help-all"
-	return append(headings, heading{"General", general})
+	return append(headings,
+		heading{"Harms to accept", "erase-data end-jobs expose-secrets restore-access drop-changes"},
+		heading{"General", "all dry-run yes message if request-timeout help help-all"})
 }
 
 // fieldHeadings returns the headings for the flags of nodes and profiles. A field stands under the key in its tag

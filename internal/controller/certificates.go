@@ -28,7 +28,7 @@ func (d dir) sealKey(c fleet.Cluster) ([]byte, error) {
 		return nil, fmt.Errorf("seal key: %w; copy it from another controller", err)
 	}
 	if _, err := sealing.Unseal(key, c.CAKey, sealing.AboutCAKey); err != nil {
-		return nil, fmt.Errorf("the cluster's secrets %w: %s is damaged, or is not this cluster's; "+
+		return nil, fmt.Errorf("the cluster's keys %w: %s is damaged, or is not this cluster's; "+
 			"copy it from another controller", sealing.ErrSealed, d.path("keys", "seal.key"))
 	}
 	return key, nil

@@ -815,8 +815,8 @@ func (x *trial) add(t *testing.T, flags ...string) *machine {
 	if !slices.Contains(flags, "--mac") {
 		flags = append(flags, "--mac", host.MAC)
 	}
-	x.samara(t, append([]string{"node", "add", x.node, "--ip", host.Address.String(), "--image", x.image(t, "good")},
-		flags...)...)
+	x.samara(t, append([]string{"node", "add", x.node},
+		withDefaults(flags, "--ip", host.Address.String(), "--image", x.image(t, "good"))...)...)
 	return x.machines[x.node]
 }
 

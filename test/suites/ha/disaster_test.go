@@ -72,7 +72,7 @@ func (d *disaster) backUp(t *testing.T) {
 
 // restoring returns the command line that makes h the controller of the cluster in a backup.
 func (h *head) restoring(file string, flags ...string) []string {
-	return append([]string{"restore", file, "--dir", h.Dir, "--id", h.Host.ID, "--address", h.Host.Address.String()}, flags...)
+	return append([]string{"restore", file}, h.withPlace(flags)...)
 }
 
 func (d *disaster) truncated(t *testing.T) {

@@ -267,8 +267,22 @@ func (h *head) token(t *testing.T, flags ...string) string {
 
 // joining returns the command line that makes h a controller of at's cluster.
 func (h *head) joining(at *head, token string, flags ...string) []string {
-	return append([]string{"controller", "join", at.Host.Address.String(), "--token", token,
-		"--dir", h.Dir, "--id", h.Host.ID, "--address", h.Host.Address.String()}, flags...)
+	return append([]string{"controller", "join", at.Host.Address.String(), "--token", token}, h.withPlace(flags)...)
+}
+
+// withPlace returns flags with those for the directory, the name and the address of h, unless they have their own.
+func (h *head) withPlace(flags []string) []string {
+	return withDefaults(flags, "--dir", h.Dir, "--id", h.Host.ID, "--address", h.Host.Address.String())
+}
+
+// withDefaults returns flags with each pair of a flag and its value that they lack. A change refuses a repeated flag.
+func withDefaults(flags []string, pairs ...string) (all []string) {
+	for pair := range slices.Chunk(pairs, 2) {
+		if !slices.Contains(flags, pair[0]) {
+			all = append(all, pair...)
+		}
+	}
+	return append(all, flags...)
 }
 
 // join makes h a controller of at's cluster and starts it.
