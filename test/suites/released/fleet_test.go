@@ -23,6 +23,9 @@ const (
 // fleetJobs are the functions that replicate the state. Fleet needs whatever they reach.
 var fleetJobs = []string{"State.Apply", "State.WriteTo", "ReadState", "EncodeEntry", "DecodeEntry", "Entry.FormatIn"}
 
+// stateReaders read unexported fields of the state, so no other package can have them.
+var stateReaders = []string{"State.BootUndrainOf", "State.ReleasedData"}
+
 // standardMethods has the types of the methods that the standard library calls through interfaces, by name.
 var standardMethods = map[string][]string{
 	"Error":         {"func() string"},
@@ -52,7 +55,7 @@ func TestFleetExportsOnlyWhatItNeeds(t *testing.T) {
 		t.Fatalf("%s has changed; it is frozen, so restore it", frozenFunctions)
 	}
 	frozen := strings.Fields(string(text))
-	for _, name := range unneeded(product(t)["fleet"], fleetJobs) {
+	for _, name := range unneeded(product(t)["fleet"], slices.Concat(fleetJobs, stateReaders)) {
 		if !slices.Contains(frozen, name) {
 			t.Errorf("fleet.%s could never be removed, and neither Apply nor the encoding of entries and snapshots needs it. "+
 				"Make it a function in the package of its subject below internal, with the fleet.State or the object as "+
