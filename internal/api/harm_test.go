@@ -198,7 +198,7 @@ func TestNoChangeUndoImportOrRestoreDoesHarmUnlessItIsAccepted(t *testing.T) {
 		actions := map[string]func(*rapid.T){"": func(t *rapid.T) { checkUnharmed(t, rig) }}
 		for name, request := range requests {
 			actions[name] = func(t *rapid.T) {
-				before := rig.State().Revision()
+				before := rig.State().LastChange()
 				_, err := request(t)
 				harms, other := harm.Split(err)
 				switch {
@@ -207,7 +207,7 @@ func TestNoChangeUndoImportOrRestoreDoesHarmUnlessItIsAccepted(t *testing.T) {
 					states = append(states, rig.State())
 				case other != nil && !fleet.IsRefusal(other):
 					t.Fatalf("%s: %v", name, err)
-				case rig.State().Revision() != before:
+				case rig.State().LastChange() != before:
 					t.Fatalf("%s has changed the state, although it was refused: %v", name, err)
 				}
 				for _, h := range harms {

@@ -64,9 +64,9 @@ func (c *Checker) Prove(ctx context.Context, p Proof, progress func(done, total 
 	return q.prove(ctx, p, readers, progress)
 }
 
-// Compare returns the files that differ between two sites with the same nodes, by path. Nodes that have no files in one
-// of them are left out. It calls progress as CheckAll does.
-func (c *Checker) Compare(ctx context.Context, before, after *Site, progress func(done, total int)) (
+// Compare returns the files of some nodes that differ between two sites, by path. Nodes that have no files in one of
+// them are left out. It calls progress as CheckAll does.
+func (c *Checker) Compare(ctx context.Context, before, after *Site, nodes []string, progress func(done, total int)) (
 	[]FileChange, error,
 ) {
 	done, err := c.many.wait(ctx)
@@ -76,6 +76,6 @@ func (c *Checker) Compare(ctx context.Context, before, after *Site, progress fun
 	defer done()
 	second := NewWorker(c.many.program)
 	defer second.Close()
-	return compare(ctx, [...]*Worker{second, c.many.Worker}, [...]*Site{before, after},
-		func(done int) { progress(done, after.State.CountNodes()) })
+	return compare(ctx, [...]*Worker{second, c.many.Worker}, [...]*Site{before, after}, nodes,
+		func(done int) { progress(done, len(nodes)) })
 }

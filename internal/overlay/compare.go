@@ -20,7 +20,9 @@ type FileChange struct {
 }
 
 // compare is Checker.Compare. Each site has its own worker.
-func compare(ctx context.Context, workers [2]*Worker, sites [2]*Site, progress func(done int)) ([]FileChange, error) {
+func compare(
+	ctx context.Context, workers [2]*Worker, sites [2]*Site, names []string, progress func(done int),
+) ([]FileChange, error) {
 	render := func(nodes []string, w wanted) (all [2]map[string][]fleet.NodeFile, err error) {
 		for i := 0; i < len(all) && err == nil; i++ {
 			all[i] = map[string][]fleet.NodeFile{}
@@ -31,7 +33,7 @@ func compare(ctx context.Context, workers [2]*Worker, sites [2]*Site, progress f
 	}
 	nodes := map[string][]string{} // by path
 	done := 0
-	for some := range slices.Chunk(NodeNames(sites[0].State), checkChunk) {
+	for some := range slices.Chunk(names, checkChunk) {
 		all, err := render(some, wantsDigests)
 		if err != nil {
 			return nil, err

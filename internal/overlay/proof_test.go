@@ -262,7 +262,7 @@ func TestOverlayVersionsDiffer(t *testing.T) {
 			t.Errorf("version %d: %s; want %q", s.State.OverlayVersion(), got, want.failures)
 		}
 	}
-	changes, err := newChecker(t).Compare(t.Context(), old, next, func(int, int) {})
+	changes, err := newChecker(t).Compare(t.Context(), old, next, NodeNames(old.State), func(int, int) {})
 	got := map[string]FileChange{}
 	for _, c := range changes {
 		got[c.Path] = c

@@ -20,7 +20,7 @@ type FileChecker interface {
 		[]*overlay.Failure, error)
 	// Parse returns a *fleet.Refusal if a template does not parse. It runs none of them.
 	Parse(ctx context.Context, sources []overlay.Source) error
-	// Compare returns the files that differ after a change which adds and deletes no node.
+	// Compare returns the files of the nodes of a change that differ after it. The change adds and deletes no node.
 	Compare(ctx context.Context, c rules.Change, progress func(done, total int)) ([]overlay.FileChange, error)
 	// CheckNode returns what is wrong for one node now.
 	CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error)
@@ -101,24 +101,35 @@ func (c Checker) proveHeldFiles(ctx context.Context, change rules.Change) (warni
 	if !c.ReadsSecrets || !change.Secrets {
 		return nil, nil
 	}
-	nodes, lastEdit := map[overlay.Hold][]string{}, change.After.LastEdit()
-	for _, name := range change.Nodes {
-		if at := overlay.HoldOf(change.After, name); at.Revision != 0 && at.Revision < lastEdit {
-			nodes[at] = append(nodes[at], name)
+	for _, then := range byHold(change) {
+		at := overlay.HoldOf(change.After, then.Nodes[0]).Revision
+		if at == 0 || at >= change.After.LastEdit() {
+			continue
 		}
-	}
-	for _, held := range slices.SortedFunc(maps.Values(nodes), slices.Compare) {
-		then := rules.Change{Before: change.Before.For(held[0]), After: change.After.For(held[0]), Nodes: held}
-		then.Edit.Import = change.Edit.Import
 		more, err := c.proveFiles(ctx, then)
 		if err != nil {
-			return nil, fmt.Errorf("as held at revision %d: %w", change.After.HeldAt(held[0]), err)
+			return nil, fmt.Errorf("as held at revision %d: %w", at, err)
 		}
 		for _, text := range more {
-			warnings = append(warnings, fmt.Sprintf("as held at revision %d: %s", change.After.HeldAt(held[0]), text))
+			warnings = append(warnings, fmt.Sprintf("as held at revision %d: %s", at, text))
 		}
 	}
 	return limitFileWarnings(warnings), nil
+}
+
+// byHold splits a change of secrets by the configurations that its nodes are held at. Those without a hold share one.
+func byHold(change rules.Change) (parts []rules.Change) {
+	groups := map[overlay.Hold][]string{}
+	for _, name := range change.Nodes {
+		at := overlay.HoldOf(change.After, name)
+		groups[at] = append(groups[at], name)
+	}
+	for _, nodes := range slices.SortedFunc(maps.Values(groups), slices.Compare) {
+		part := rules.Change{Before: change.Before.For(nodes[0]), After: change.After.For(nodes[0]), Nodes: nodes}
+		part.Edit.Import = change.Edit.Import
+		parts = append(parts, part)
+	}
+	return parts
 }
 
 // warnOfFiles returns what is newly wrong with the files of the nodes whose image has another current version after a

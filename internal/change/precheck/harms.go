@@ -16,7 +16,6 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/harm"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
-	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // checkMaintenances returns a harm if a change deletes nodes that are in maintenance.
@@ -92,12 +91,8 @@ func (c Checker) checkSecretUse(path string) check {
 		progress, compared := patience.Count(ctx, "compare files", "nodes")
 		defer compared()
 		var files, nodes []string
-		for _, alike := range byHold(change.After, change.Nodes) {
-			then := rules.Change{
-				Before: change.Before.For(alike[0]).WithNodes(alike),
-				After:  change.After.For(alike[0]).WithNodes(alike),
-			}
-			differences, err := c.Files.Compare(ctx, then, progress)
+		for _, part := range byHold(change) {
+			differences, err := c.Files.Compare(ctx, part, progress)
 			if err != nil {
 				return nil, fmt.Errorf("%w: nothing was changed, since the files of nodes could not be compared: %w",
 					fleet.ErrUnavailable, err)
@@ -116,14 +111,4 @@ func (c Checker) checkSecretUse(path string) check {
 			"secret %s is in use: %s would lose its content in %s",
 			path, fleet.NodeRange(nodes), phrase.List(slices.Compact(files), 5)))
 	}
-}
-
-// byHold groups some nodes by the configuration that they are held at. The nodes that are not held are one group.
-func byHold(s fleet.State, nodes []string) [][]string {
-	groups := map[overlay.Hold][]string{}
-	for _, name := range nodes {
-		at := overlay.HoldOf(s, name)
-		groups[at] = append(groups[at], name)
-	}
-	return slices.SortedFunc(maps.Values(groups), slices.Compare)
 }

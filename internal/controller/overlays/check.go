@@ -182,7 +182,7 @@ func (c *overlayChecker) Compare(ctx context.Context, change rules.Change, progr
 	if err != nil {
 		return nil, err
 	}
-	return c.checker.Compare(ctx, before, after, progress)
+	return c.checker.Compare(ctx, before, after, change.Nodes, progress)
 }
 
 func (c *overlayChecker) sites(change rules.Change) (before, after *overlay.Site, err error) {

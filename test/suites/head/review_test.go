@@ -171,7 +171,7 @@ func (h *head) rollbackOfSecrets(t *testing.T) {
 
 	h.samara(t, "node", "set", "k1", "--rack", "r1")
 	h.try(t, strings.ReplaceAll(said, "rollback "+then, "rollback REVISION"), "samara rollback REVISION --secrets",
-		"REVISION="+then)
+		"REVISION="+then, "--yes")
 	h.wantKey(t, "one")
 	var entries []api.HistoryEntry
 	if err := h.Ask(t.Context(), &entries, "history", "secret//new", "-n", "1"); err != nil {
