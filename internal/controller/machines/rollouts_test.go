@@ -46,7 +46,9 @@ func rebootOfOneNode(t *testing.T, mac fleet.MAC) (fleet.State, *observe.Journal
 }
 
 func oldBoot() fleet.Report {
-	return fleet.Report{BootID: "old", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseReady, Age: time.Hour}}}
+	return fleet.Report{
+		BootID: "old", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseReady, Age: time.Hour}}, UserProcesses: new(false),
+	}
 }
 
 func TestANodeThatMayHaveConfirmedItsRebootElsewhereIsNotPowerCycled(t *testing.T) {

@@ -57,14 +57,23 @@ func TestDirectoryOfAReleaseOpensWhole(t *testing.T) {
 	})
 }
 
-// withoutRemovedSettings removes the switch hardware_faults from a configuration. The state keeps it, but it is no
-// setting, so exports leave it out.
-func withoutRemovedSettings(answer any) any {
-	object, _ := answer.(map[string]any)
-	if cluster, ok := object["cluster"].(map[string]any); ok {
-		delete(cluster, "hardware_faults")
+// withoutRemovedSettings removes the switch hardware_faults from a configuration, and from the fields that a change
+// has set. The state keeps its value, but it is no setting.
+func withoutRemovedSettings(v any) any {
+	const removed = "hardware_faults"
+	switch v := v.(type) {
+	case map[string]any:
+		delete(v, removed)
+		for key, item := range v {
+			v[key] = withoutRemovedSettings(item)
+		}
+	case []any:
+		for at, item := range v {
+			v[at] = withoutRemovedSettings(item)
+		}
+		return slices.DeleteFunc(v, func(item any) bool { return item == removed })
 	}
-	return answer
+	return v
 }
 
 // withoutRevision removes the revision of an answer as a whole: it rises with each election.
