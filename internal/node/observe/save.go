@@ -60,6 +60,9 @@ type savedNode struct {
 	Facts    Facts
 	Boots    []savedBoot // in place of Facts, in the files of releases up to format 9
 	Warnings []fleet.Warning
+
+	// Unused has the ids of the boots whose UserProcesses is false, since gob decodes a pointer to false as nil.
+	Unused []string
 }
 
 type savedBoot struct {
@@ -182,6 +185,11 @@ func (j *Journal) batchOf(nodes []string, changes unsaved) batch {
 		}
 		n := savedNode{Name: node}
 		n.Facts.addAll(r, anyOrigin)
+		for _, run := range n.Facts.Runs {
+			if has := run.Boot.UserProcesses; has != nil && !*has {
+				n.Unused = append(n.Unused, run.Boot.ID)
+			}
+		}
 		for _, w := range j.warnings[node] {
 			n.Warnings = append(n.Warnings, w.Warning)
 		}
@@ -299,6 +307,11 @@ func readBatches(r *bufio.Reader, cluster string) (all batch, err error) {
 			return all, fmt.Errorf("it belongs to the cluster with the ID %.40q", b.Source.Cluster)
 		}
 		for _, n := range b.Nodes {
+			for i, run := range n.Facts.Runs {
+				if slices.Contains(n.Unused, run.Boot.ID) {
+					n.Facts.Runs[i].Boot.UserProcesses = new(false)
+				}
+			}
 			nodes[n.Name] = n
 		}
 		for _, i := range b.Inventories {

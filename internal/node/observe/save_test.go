@@ -116,6 +116,18 @@ func TestEachChangeOutlastsARestart(t *testing.T) {
 	}
 }
 
+func TestTheEvidenceOfUsersOutlastsARestart(t *testing.T) {
+	for name, has := range map[string]*bool{"none": new(false), "some": new(true), "not reported": nil} {
+		j, now := newJournal()
+		r := bootUp(j, now, testMAC, "b1")
+		r.UserProcesses = has
+		j.RecordReport("n1", testMAC, r)
+		if got, want := contents(t, loaded(t, j, saved(t, j)), "n1"), contents(t, j, "n1"); got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+}
+
 // The sample is the file of history. It must stay as it is, since releases have stored such files.
 func TestAFileOfVersion1Opens(t *testing.T) {
 	file, err := os.ReadFile("testdata/observations-1")
