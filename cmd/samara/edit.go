@@ -89,7 +89,7 @@ func (a *app) newEdit(kind string, cmd *cobra.Command) *cobra.Command {
 			case err == nil:
 				return nil
 			case !isInputError(err):
-				return e.saveText(err)
+				return saveText(e.text, ".yaml", err)
 			}
 			e.err = withPosition(err, e.parsed.Where)
 		}
@@ -266,13 +266,13 @@ func editInFile[T any](
 	return read(edited)
 }
 
-// saveText keeps the text in a file after an error that it did not cause.
-func (e *editSession) saveText(err error) error {
-	f, failed := os.CreateTemp("", "samara-*.yaml")
+// saveText keeps an edited text in a temporary file after an error that it did not cause. suffix ends the file's name.
+func saveText(text []byte, suffix string, err error) error {
+	f, failed := os.CreateTemp("", "samara-*"+suffix)
 	if failed != nil {
 		return errors.Join(err, failed)
 	}
-	_, failed = f.Write(e.text)
+	_, failed = f.Write(text)
 	if failed = errors.Join(failed, f.Close()); failed != nil {
 		return errors.Join(err, failed)
 	}

@@ -34,7 +34,7 @@ edit it with .ww added to its path. It keeps its mode and owner.`,
 			if err := fleet.CheckFilePath(args[1]); err != nil {
 				return err
 			}
-			before, err := a.overlayText(cmd, args[0], args[1])
+			before, replaced, err := a.overlayText(cmd, args[0], args[1])
 			if err != nil {
 				return err
 			}
@@ -46,15 +46,27 @@ edit it with .ww added to its path. It keeps its mode and owner.`,
 			if bytes.Equal(before, after.Content()) {
 				return a.abortEdit(cmd)
 			}
-			return a.changeFile(cmd, args[0], args[1], after, overlaydir.Options{}, o)
+			put := putFile(args[1], after, overlaydir.Options{})
+			err = a.changeOverlay(cmd, args[0], o, func(present api.OverlayView) (api.OverlayChange, []string, error) {
+				if now, _ := overlaydir.Predecessor(present.Overlay, args[1]); now.Digest != replaced {
+					return api.OverlayChange{}, nil, fmt.Errorf("overlay %s: %s %w while you were editing it; "+
+						"edit it again", args[0], args[1], fleet.ErrConflict)
+				}
+				return put(present)
+			})
+			if errors.Is(err, fleet.ErrConflict) {
+				return saveText(after.Content(), path.Ext(args[1]), err)
+			}
+			return err
 		},
 	}
 	changeFlags(cmd, &o)
 	return cmd
 }
 
-// overlayText returns the text with which an edit of the file at a path begins.
-func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, err error) {
+// overlayText returns the text with which an edit of the file at a path begins, and the digest of the file that the edit
+// replaces. That is zero if there is none.
+func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, replaced fleet.Digest, err error) {
 	err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		o, err := findOverlay(ctx, c, overlay)
 		if errors.Is(err, fleet.ErrNotFound) {
@@ -64,6 +76,7 @@ func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, 
 		}
 		f, found := overlaydir.Predecessor(o.Overlay, at)
 		_, isDir := overlaydir.Directory(o.Overlay, at)
+		replaced = f.Digest
 		switch {
 		case isDir:
 			return usagef("overlay %s: %s is a directory; name a file in it", overlay, at)
@@ -77,7 +90,7 @@ func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, 
 		text, err = c.OverlayFile(ctx, overlay, f.Path)
 		return err
 	})
-	return text, err
+	return text, replaced, err
 }
 
 func newOverlayChmod(a *app) *cobra.Command {

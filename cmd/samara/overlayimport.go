@@ -142,16 +142,17 @@ func (a *app) importFile(cmd *cobra.Command, args []string, take overlaydir.Opti
 			return err
 		}
 	}
-	return a.changeFile(cmd, args[1], at, tree, take, o)
+	return a.changeOverlay(cmd, args[1], o, putFile(at, tree, take))
 }
 
-// changeFile puts the one file of a tree into an overlay. A template replaces the file that it makes, and the reverse.
-func (a *app) changeFile(
-	cmd *cobra.Command, overlay, at string, tree *overlaydir.Tree, take overlaydir.Options, o api.ChangeOptions,
-) error {
-	return a.changeOverlay(cmd, overlay, o, func(present api.OverlayView) (api.OverlayChange, []string, error) {
+// An overlayChanger computes the change of an overlay, which has only a name if it is new.
+type overlayChanger func(present api.OverlayView) (_ api.OverlayChange, warnings []string, _ error)
+
+// putFile returns the change that puts the one file of a tree at a path, in the place of its twin.
+func putFile(at string, tree *overlaydir.Tree, take overlaydir.Options) overlayChanger {
+	return func(present api.OverlayView) (api.OverlayChange, []string, error) {
 		if _, isDir := overlaydir.Directory(present.Overlay, at); isDir {
-			return api.OverlayChange{}, nil, usagef("overlay %s: %s is a directory; name a file in it", overlay, at)
+			return api.OverlayChange{}, nil, usagef("overlay %s: %s is a directory; name a file in it", present.Name, at)
 		}
 		files, warnings := tree.Import(present.Overlay, take)
 		change := api.OverlayChange{Files: api.OverlayContents(files)}
@@ -159,17 +160,15 @@ func (a *app) changeFile(
 			change.Delete = []string{twin.Path}
 		}
 		return change, warnings, nil
-	})
+	}
 }
 
 // maxOverlayAttempts bounds how often a change of an overlay is computed, because others change the same overlay.
 const maxOverlayAttempts = 8
 
-// changeOverlay makes and prints the change that compute returns for an overlay, which has only a name if it is new.
+// changeOverlay makes and prints the change that compute returns for an overlay.
 // If another change of the overlay was faster, it is computed again, so that it undoes no chmod.
-func (a *app) changeOverlay(cmd *cobra.Command, name string, o api.ChangeOptions,
-	compute func(present api.OverlayView) (_ api.OverlayChange, warnings []string, _ error),
-) error {
+func (a *app) changeOverlay(cmd *cobra.Command, name string, o api.ChangeOptions, compute overlayChanger) error {
 	return a.change(cmd, o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 		for attempt := 1; ; attempt++ {
 			present, err := findOverlay(ctx, c, name)

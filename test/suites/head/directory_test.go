@@ -104,6 +104,15 @@ func (h *head) importsCheckout(t *testing.T) {
 	h.samara(t, "overlay", "import", filepath.Join(dir, "root/run"), "site", "/opt/")
 	h.wantSiteFiles(t, "/etc/app 0750 root", "/etc/app/key 0400 7 n1", "/opt/run 0755 b", "/root/run 0755 d")
 
+	// An edit drops no change that was made while the editor was open.
+	edit = h.Command("overlay", "edit", "site", "/root/run")
+	other := fmt.Sprintf("echo e | %s --socket %s overlay import - site /root/run", h.Binary, h.Socket)
+	edit.Env = append(edit.Environ(), "TMPDIR="+t.TempDir(), "VISUAL="+other+"; sed -i s/d/mine/")
+	if out, err := edit.CombinedOutput(); err == nil || !strings.Contains(string(out), "your text was saved to") {
+		t.Errorf("an edit of a file that has changed meanwhile: %v: %s", err, out)
+	}
+	h.prints(t, "e\n", "overlay", "show", "site", "/root/run")
+
 	// The first release stored all directories, as these attributes do.
 	old := t.TempDir()
 	shell(t, old, `mkdir -p rootfs/etc/own; echo x >rootfs/etc/own/x
