@@ -22,6 +22,9 @@ import (
 type Backup struct {
 	head  backupInfo
 	blobs map[string]int64 // digest to size
+
+	// resets are the restores and recoveries in the history of its state. Only VerifyBackup sets them.
+	resets []fleet.Record
 }
 
 // VerifyBackup reads a backup with the checks of a restore. images is what the controller was asked for.
@@ -29,6 +32,11 @@ func VerifyBackup(r io.Reader, images api.BackupImages) (Backup, error) {
 	b, err := checkBackup(r)
 	if err == nil && images != api.NoImages && !b.head.Blobs { // a controller up to 0.4.0 has left them all out
 		b.head.Images = selectImages(b.state, prune.InUse(b.state, func(string) []fleet.Boot { return nil }))
+	}
+	for r := range b.state.Records() {
+		if r.Kind == (fleet.ReplaceControllers{}).Kind() {
+			b.resets = append(b.resets, r)
+		}
 	}
 	return b.Backup, err
 }
@@ -85,6 +93,8 @@ func (b Backup) whyKeep(file string) string {
 		return ""
 	case old.head.ClusterID != b.head.ClusterID:
 		return "is a backup of another cluster, " + old.head.Cluster
+	case slices.ContainsFunc(b.resets, old.wasLeftBehindBy):
+		return "has changes that the cluster has lost by a restore or a recovery"
 	case b.Gaps() == "":
 		return ""
 	case old.head.Revision > b.head.Revision:
@@ -93,6 +103,11 @@ func (b Backup) whyKeep(file string) string {
 		return "is more complete"
 	}
 	return ""
+}
+
+// wasLeftBehindBy reports whether a restore or a recovery has taken the cluster back to a state before that of b.
+func (b Backup) wasLeftBehindBy(reset fleet.Record) bool {
+	return b.head.Made.Before(reset.At) && b.head.Revision >= reset.Revision
 }
 
 // isMoreCompleteThan reports whether b has blobs that an incomplete backup lacks. That does not count between two

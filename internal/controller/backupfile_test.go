@@ -112,28 +112,38 @@ func TestNoBackupReplacesABetterOne(t *testing.T) {
 	later := statetest.Apply(t, first, fleet.Put(fleet.Node{Name: "n2"}))
 	second, lacking := withRoot(t, first, blobs, "second"), withVersion(t, first, "absent")
 	otherDir, otherState, otherBlobs := initialised(t)
+	cluster, _ := first.Cluster()
+	reset := fleet.Entry{Command: fleet.ReplaceControllers{Controllers: cluster.Controllers}, At: time.Now().Add(-time.Hour)}
+	restored, err := first.Apply(reset, first.Revision()+1)
+	must(t, err)
 	type night struct {
 		from   *backups
 		images api.BackupImages
 	}
 	whole := func(s fleet.State) night { return night{from: backupsOf(d, s, blobs, true)} }
 	cutOff := func(s fleet.State) night { return night{from: backupsOf(d, s, blobs, false)} }
+	yesterday := func(n night) night {
+		n.from.now = func() time.Time { return time.Now().Add(-24 * time.Hour) }
+		return n
+	}
 	with := func(images api.BackupImages, n night) night { return night{n.from, images} }
 	other := night{from: backupsOf(otherDir, otherState, otherBlobs, true)}
 	for name, c := range map[string]struct {
 		nights []night
 		want   string // the file of each night
 	}{
-		"complete ones":        {[]night{whole(later), whole(first), with(api.NoImages, whole(first))}, "f f f"},
-		"an older state":       {[]night{whole(later), cutOff(first), cutOff(first), whole(later)}, "f 1 1 f"},
-		"a newer state":        {[]night{whole(first), cutOff(later)}, "f f"},
-		"a missing image":      {[]night{whole(first), whole(lacking), whole(lacking)}, "f 1 1"},
-		"a better extra file":  {[]night{whole(second), whole(lacking), cutOff(first), cutOff(first)}, "f 1 2 2"},
-		"a small one, cut off": {[]night{cutOff(first), with(api.NoImages, cutOff(later))}, "f 1"},
-		"after a small one":    {[]night{with(api.NoImages, whole(first)), whole(lacking)}, "f f"},
-		"a new gap":            {[]night{cutOff(first), whole(lacking)}, "f 1"},
-		"the same gaps":        {[]night{cutOff(first), cutOff(second)}, "f f"},
-		"another cluster":      {[]night{other, whole(first), cutOff(first), other}, "f 1 1 f"},
+		"complete ones":         {[]night{whole(later), whole(first), with(api.NoImages, whole(first))}, "f f f"},
+		"an older state":        {[]night{whole(later), cutOff(first), cutOff(first), whole(later)}, "f 1 1 f"},
+		"an older one restored": {[]night{yesterday(whole(later)), whole(restored), whole(restored)}, "f 1 1"},
+		"the same one restored": {[]night{yesterday(whole(first)), whole(restored)}, "f f"},
+		"a newer state":         {[]night{whole(first), cutOff(later)}, "f f"},
+		"a missing image":       {[]night{whole(first), whole(lacking), whole(lacking)}, "f 1 1"},
+		"a better extra file":   {[]night{whole(second), whole(lacking), cutOff(first), cutOff(first)}, "f 1 2 2"},
+		"a small one, cut off":  {[]night{cutOff(first), with(api.NoImages, cutOff(later))}, "f 1"},
+		"after a small one":     {[]night{with(api.NoImages, whole(first)), whole(lacking)}, "f f"},
+		"a new gap":             {[]night{cutOff(first), whole(lacking)}, "f 1"},
+		"the same gaps":         {[]night{cutOff(first), cutOff(second)}, "f f"},
+		"another cluster":       {[]night{other, whole(first), cutOff(first), other}, "f 1 1 f"},
 	} {
 		asked := filepath.Join(t.TempDir(), "f")
 		must(t, os.WriteFile(asked, []byte("no backup"), 0o600))

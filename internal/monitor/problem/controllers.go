@@ -324,12 +324,15 @@ func imageUnavailable(f Facts) (all []finding) {
 		reasons[fault.Image] = append(reasons[fault.Image], fault.Err.Error())
 	}
 	for _, image := range images {
-		_, v, _ := f.State.ImageVersion(image)
+		img, v, _ := f.State.ImageVersion(image)
 		source := v.Source
 		if source == "" || strings.Contains(source, " ") { // such as "standard input", which cannot be read again
 			source = "SOURCE"
 		}
 		fix := fmt.Sprintf("samara image import --stage %s %s", phrase.ShellPath(source), image.Name)
+		if !img.IsCurrent(v.Number) { // as after the restore of a backup that has only the versions in use
+			fix += "; if no node needs it: samara image delete " + image.String()
+		}
 		if len(f.Controllers) > 1 {
 			fix = "nothing to do at first: it is fetched from other controllers; if none of them has it: " + fix
 		}
