@@ -121,7 +121,7 @@ func drawPatch(t *rapid.T) Patch {
 	fields := rapid.SampledFrom([]string{
 		"profiles=base", "profiles=base,compute", "profiles=base,workers", "local_boot=true", "local_boot=",
 		"scratch=all", "scratch=nvme", "scratch=", "scratch_wipe=true", "scratch_wipe=", "encrypt_disks=true",
-		"encrypt_disks=", "swap=1G", "root=disk", "root=",
+		"encrypt_disks=", "swap=1G", "root=disk", "root=", "drain=await-jobs", "drain=",
 		"disks./dev/sda.wipe_table=true disks./dev/sda.partitions.new.number=1",
 		"filesystems./dev/sda.format=ext4 filesystems./dev/sda.path=/data filesystems./dev/sda.wipe=true",
 		"filesystems./dev/sda1.format=xfs filesystems./dev/sda1.path=/home filesystems./dev/sda1.wipe=true",

@@ -102,7 +102,7 @@ func (s *scene) loseBlob(t *testing.T) {
 // without a fault, if the BMC has switched it, and x.print prints on its console.
 func (x *trial) bmc(t *testing.T) []string {
 	t.Helper()
-	address := netip.AddrFrom4([4]byte{10, 77, 0, byte(230 + len(x.machines))})
+	address := netip.AddrFrom4([4]byte{10, 77, 0, byte(160 + len(x.machines))})
 	_, err := x.network.Output(t.Context(), "ip", "address", "add", address.String(), "dev", lab.Bridge)
 	must(t, err)
 	var conn *net.UDPConn
@@ -147,7 +147,7 @@ func (s *site) startRedfish(t *testing.T, last byte, mac string) (*redfish.Serve
 func (x *trial) bootWithRedfish(t *testing.T, last byte, flags ...string) *redfish.Server {
 	t.Helper()
 	bmc, named := x.startRedfish(t, last, x.boot(t, sound).MAC)
-	x.samara(t, slices.Concat([]string{"node", "set", x.node}, named, flags)...)
+	x.samara(t, slices.Concat([]string{"node", "set", x.node}, withDefaults(flags, named...))...)
 	return bmc
 }
 
