@@ -70,8 +70,8 @@ var changes = []changeRow{
 	{commands: "image import", routes: "POST /v1/images/{image}/import", harms: kinds{erases, exposes}},
 	{commands: "image exec, image shell", routes: "POST /v1/images/{image}/import", harms: kinds{erases, exposes, drops}},
 	{commands: "image copy", routes: "POST /v1/images/{image}/copy", harms: kinds{erases, exposes}},
-	{commands: "image promote, rollout promote", harms: kinds{erases},
-		routes: "POST /v1/images/{image}/promote, POST /v1/rollouts/{rollout}/promote"},
+	{commands: "image promote", routes: "POST /v1/images/{image}/promote", harms: kinds{erases, drops}},
+	{commands: "rollout promote", routes: "POST /v1/rollouts/{rollout}/promote", harms: kinds{erases}},
 	{commands: "image delete, image prune", routes: "DELETE /v1/images/{image}, POST /v1/images/prune", purpose: erases},
 	{commands: "image prefetch", routes: "POST /v1/nodes/prefetch"},
 

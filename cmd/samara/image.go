@@ -169,7 +169,7 @@ them as a fixed version.`,
 		},
 	}
 	changeFlags(cmd, &o)
-	harmFlags(cmd, fleet.HarmEraseData)
+	harmFlags(cmd, fleet.HarmEraseData, fleet.HarmDropChanges)
 	return cmd
 }
 

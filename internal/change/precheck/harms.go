@@ -81,6 +81,30 @@ func rootKeys(lines []string) map[string]string {
 	return names
 }
 
+// checkStaged returns a harm if a promotion makes a version current that never was, in the place of a later one. Going
+// back to a version that was current is the purpose of a promotion.
+func checkStaged(command fleet.PromoteImage) check {
+	return func(_ context.Context, c rules.Change) ([]string, error) {
+		ref := fleet.ImageRef{Name: command.Image, Version: command.Version}
+		image, staged, _ := c.Before.ImageVersion(ref)
+		current, _ := image.CurrentFor(staged.Arch)
+		if current.Number <= staged.Number {
+			return nil, nil
+		}
+		for record := range c.Before.Records() {
+			o := record.Operation
+			if was, _ := o.Replaced(); was == ref {
+				break
+			}
+			if o != nil && o.Kind == fleet.ObjectImage && o.Action == "add" && o.Name == ref.String() {
+				return nil, harm.Err(harm.New(fleet.HarmDropChanges, []string{"image/" + ref.Name},
+					"%s was staged before version %d was made, and lacks its changes", ref, current.Number))
+			}
+		}
+		return nil, nil
+	}
+}
+
 // checkSecretUse returns a harm if the deletion of a secret changes the files of nodes. Templates that call Include
 // get an empty text for a missing secret, so they render without an error.
 func (c Checker) checkSecretUse(path string) check {

@@ -93,6 +93,10 @@ func (c Checker) checks(e fleet.Entry) []check {
 		c.proveHeldFiles,
 		c.proveFiles,
 	}
+	images := []check{
+		onAllNodes(c.checkSecureBoot), onAllNodes(c.warnOfDisks), onAllNodes(warnOfRollouts),
+		onAllNodes(c.warnOfModules), c.warnOfFiles,
+	}
 	switch command := e.Command.(type) {
 	case fleet.Edit, fleet.SetOverlayVersion:
 		return configuration
@@ -121,11 +125,10 @@ func (c Checker) checks(e fleet.Entry) []check {
 		if command.Enabled { // nothing may stop somebody from switching disks off
 			return configuration
 		}
-	case fleet.PromoteImage, fleet.CopyImage, fleet.PromoteRollout:
-		return []check{
-			onAllNodes(c.checkSecureBoot), onAllNodes(c.warnOfDisks), onAllNodes(warnOfRollouts),
-			onAllNodes(c.warnOfModules), c.warnOfFiles,
-		}
+	case fleet.PromoteImage:
+		return append([]check{checkStaged(command)}, images...)
+	case fleet.CopyImage, fleet.PromoteRollout:
+		return images
 	}
 	return nil
 }
