@@ -30,6 +30,12 @@ const (
 var (
 	privateKey   = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----`)
 	passwordHash = regexp.MustCompile(`(?m)^([^:\n]+:)!*(\$\w+\$[^:\n]*)`)
+	oldPasswords = regexp.MustCompile(`(?m)^(?:[^:\n]*:){3}(.*\$\w+\$.*)\n?`)
+
+	// copySuffix matches what people, editors and package managers append to the name of a copy. Packages install
+	// examples and public keys beside secrets, so not every suffix counts.
+	copySuffix = regexp.MustCompile(
+		`(?i)([._-](bak|bk|backup|old|orig|sav|prev|copy|new|tmp|rpmsave|rpmorig|dpkg-old|ucf-old|\d)\w*|[~-])+$`)
 
 	// selfSigned matches the keys that the packages ssl-cert of Debian and postfix of Enterprise Linux make for a
 	// certificate that nobody trusts.
@@ -53,7 +59,10 @@ func (s *scanner) rules() []rule {
 		// xCAT's packimage sets root's password, and OpenHPC copies the file of the head node. A star matches no
 		// password, whereas an exclamation mark can also make sshd refuse keys.
 		{files: []string{"etc/shadow"}, part: passwordHash, replacement: "${1}*", overlay: "the overlay syncuser"},
-		{files: []string{"etc/shadow-"}, part: passwordHash, replacement: "${1}*"},
+		{part: passwordHash, replacement: "${1}*", files: []string{
+			"etc/passwd", "etc/group", "etc/gshadow", "var/backups/shadow.bak", "var/backups/gshadow.bak",
+		}},
+		{files: []string{"etc/security/opasswd"}, part: oldPasswords},
 		{files: []string{"etc/sssd/sssd.conf", "etc/sssd/conf.d/*"}, part: line(`ldap_default_authtok[ \t]*=`)},
 		{files: []string{"etc/nslcd.conf"}, part: line(`bindpw[ \t]`)},
 		{files: []string{"etc/slurm/slurmdbd.conf"}, part: line(`(?i:StoragePass)[ \t]*=`)},

@@ -102,14 +102,21 @@ type scanner struct {
 func scan(list func(string) ([]string, error), open func(string) (io.ReadCloser, error)) (found []Secret, _ error) {
 	s := &scanner{list: list, open: open}
 	seen := map[string]bool{}
-	for _, r := range s.rules() {
-		for _, name := range s.glob(r.files...) {
+	search := func(r rule, names []string) {
+		for _, name := range names {
 			if seen[name] || selfSigned.MatchString(name) {
 				continue
 			}
 			for _, secret := range r.secretsIn(s.read(name)) {
 				found, seen[name] = append(found, Secret{"/" + name, r, sha256.Sum256(secret)}), true
 			}
+		}
+	}
+	for _, r := range s.rules() {
+		search(r, s.glob(r.files...))
+		if !r.unused {
+			r.overlay = "" // none gives nodes a copy
+			search(r, s.copies(r.files))
 		}
 	}
 	return found, s.err
@@ -135,6 +142,19 @@ func (s *scanner) glob(patterns ...string) (names []string) {
 				if matches, _ := path.Match(path.Base(pattern), entry); matches {
 					names = append(names, path.Join(dir, entry))
 				}
+			}
+		}
+	}
+	return names
+}
+
+// copies returns the names that match patterns only without a copySuffix.
+func (s *scanner) copies(patterns []string) (names []string) {
+	for _, pattern := range patterns {
+		for _, name := range s.glob(pattern + "?*") {
+			isOriginal, _ := path.Match(pattern, name)
+			if isCopy, _ := path.Match(pattern, copySuffix.ReplaceAllString(name, "")); isCopy && !isOriginal {
+				names = append(names, name)
 			}
 		}
 	}

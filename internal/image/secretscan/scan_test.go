@@ -71,6 +71,11 @@ func TestSecretsAreFoundAndRemoved(t *testing.T) {
 		"etc/rancher/rke2/config.yaml":             "token: hidden\n", "var/lib/dkms/mok.key": "hidden",
 		"etc/pki/akmods/private/build_1.priv": "hidden", "usr/share/nvidia/nvidia-modsign-key-5A1B.key": "hidden",
 		"usr/src/kernels/6.1/certs/signing_key.pem": "hidden", "var/lib/shim-signed/mok/MOK.priv": "hidden",
+
+		"etc/munge/munge.key.bak": "hidden", "etc/munge/munge.key~": "hidden", "etc/krb5.keytab.2026-01-31": "hidden",
+		"etc/nslcd.conf.rpmsave": "bindpw hidden\n", "etc/shadow.old.1": "root:$6$salt$hidden:1\n",
+		"etc/passwd": "root:$6$s$hidden:0:0::/root:/bin/sh\n", "etc/gshadow": "staff:$6$s$hidden::\n",
+		"etc/gshadow-": "staff:$6$s$hidden::\n", "etc/security/opasswd": "mia:1000:2:$6$s$hidden,$6$t$hidden\n",
 	}) {
 		cases[name] = files{name: text}
 	}
@@ -105,6 +110,10 @@ func TestWhatDistributionsInstallIsNoSecret(t *testing.T) {
 		"run/secrets/key":              key,
 		"etc/pki/akmods/private/empty": "", "etc/munge/munge.key/directory": "a", "root/.bash_history": "->/dev/null",
 		"xcatpost/remoteshell": "grep -e '-----BEGIN RSA PRIVATE KEY-----'", "home/loop": "->loop",
+
+		"etc/passwd": "root:x:0:0::/root:/bin/sh\n", "etc/group-": "root:x:0:\n", "etc/gshadow": "root:*::\nadm:!::\n",
+		"etc/security/opasswd": "", "etc/slurm/slurmdbd.conf.example": "StoragePass=password\n",
+		"etc/slurm/jwt.key.pub": "ssh-rsa AAAA", "etc/munge/munge.key.sha256": "a",
 	}
 	if found := stock.secrets(t); len(found) > 0 {
 		t.Errorf("got secrets in %q", Paths(found))
@@ -116,6 +125,7 @@ func TestRemovalKeepsTheRestOfAFile(t *testing.T) {
 		"etc/shadow": {
 			"root:$6$a$b:19000:0:::\nbin:*:1:\nmia:!$y$c$d:2:\n", "root:*:19000:0:::\nbin:*:1:\nmia:*:2:\n",
 		},
+		"etc/passwd":         {"root:$6$a$b:0:0::/root:/bin/sh\n", "root:*:0:0::/root:/bin/sh\n"},
 		"etc/sssd/sssd.conf": {"[a]\nldap_default_authtok = x\nid_provider = ldap\n", "[a]\nid_provider = ldap\n"},
 	} {
 		tree := files{name: c.given}.tree(t)
