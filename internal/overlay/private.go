@@ -7,7 +7,6 @@ package overlay
 // others may include harmless files that users need, so they stay as they are, and the status names them.
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"path"
@@ -25,9 +24,20 @@ var secretNames = []string{
 	"Secret", "Include", "IncludeBlock", "SSHHostKey", ".Shadow", ".GShadow", ".KubernetesPassword", ".Password",
 }
 
-// actionToken matches the strings, comments and names in an action of a template, and its end. A planner may send
-// templates, and unlike the parser of templates, this takes linear time.
-var actionToken = regexp.MustCompile(`(?s)"(?:\\.|[^"\\])*"?|` + "`[^`]*`?" + `|'\\?.'|/\*.*?(?:\*/|$)|[.$]?\w+|}}`)
+// bmcPassword is the key of SecretUse.reads for the password of a BMC.
+const bmcPassword = ".Password "
+
+// actionToken matches the strings, comments, operands and operators in an action of a template, and its end. An operand
+// or a closing parenthesis has the fields that follow it. A planner may send templates, and unlike the parser of
+// templates, this takes linear time.
+var actionToken = regexp.MustCompile(
+	`(?s)"(?:\\.|[^"\\])*"?|` + "`[^`]*`?" + `|'\\?.'|/\*.*?(?:\*/|$)|[\w.$)][\w.]*|:?=|[(|]|}}`)
+
+// nameInToken matches the names in a token that is an operand.
+var nameInToken = regexp.MustCompile(`[.$]?\w+`)
+
+// publicKeys matches the paths of files with public keys, and of those in a directory of such files.
+var publicKeys = regexp.MustCompile(`\.pub$|(^|[/._-])(authorized_keys|known_hosts)2?(\.d)?(/|$)`)
 
 // A SecretUse is what the text of a template shows about the secrets that it reads.
 type SecretUse struct {
@@ -38,8 +48,7 @@ type SecretUse struct {
 
 // SecretUseOf returns that of a file of an overlay. Account files and public keys do not count as secrets.
 func SecretUseOf(f fleet.OverlayFile, content []byte) SecretUse {
-	isThere := func(name string) bool { return bytes.Contains(content, []byte(name)) }
-	if !f.IsTemplate() || !slices.ContainsFunc(secretNames, isThere) {
+	if !f.IsTemplate() {
 		return SecretUse{}
 	}
 	tokens := actionTokens(string(content))
@@ -47,14 +56,22 @@ func SecretUseOf(f fleet.OverlayFile, content []byte) SecretUse {
 	if isPublic(strings.TrimSuffix(f.Path, fleet.TemplateSuffix)) && !use.namesFiles {
 		return SecretUse{}
 	}
-	for i, name := range tokens {
+	if writesPassword(tokens) {
+		use.reads[bmcPassword] = true
+	}
+	for i, token := range tokens {
+		if strings.ContainsAny(token[:1], "\"`'/") { // a string or a comment
+			continue
+		}
 		argument := ""
 		if i+1 < len(tokens) && strings.ContainsAny(tokens[i+1][:1], "\"`") {
 			argument = strings.Trim(tokens[i+1], "\"`")
 		}
-		if slices.Contains(secretNames, name) && !isPublic(argument) {
-			use.reads[name+" "+argument] = true
-			use.callsSecret = use.callsSecret || name == "Secret"
+		for _, name := range nameInToken.FindAllString(token, -1) {
+			if slices.Contains(secretNames, name) && !isPublic(argument) {
+				use.reads[name+" "+argument] = true
+				use.callsSecret = use.callsSecret || name == "Secret"
+			}
 		}
 	}
 	return use
@@ -78,7 +95,7 @@ func actionTokens(text string) (tokens []string) {
 // isPublic reports whether a path is that of an account file or of public keys, which all users need to read.
 func isPublic(at string) bool {
 	return slices.Contains([]string{usersFile, groupsFile, "/etc/subuid", "/etc/subgid"}, at) ||
-		path.Ext(at) == ".pub" || strings.Contains(at, "authorized_keys") || strings.Contains(at, "known_hosts")
+		publicKeys.MatchString(at)
 }
 
 // Any reports whether the template reads a secret.
@@ -110,14 +127,25 @@ func (u SecretUse) modeOf(o fleet.Overlay, f fleet.OverlayFile, made fleet.NodeF
 	return made.Mode
 }
 
-// isExposed reports whether all users of a node can read a file of an overlay that is not meant to be public.
-func isExposed(o fleet.Overlay, made fleet.NodeFile) bool {
-	for dir := path.Dir(made.Path); dir != "/"; dir = path.Dir(dir) {
+// IsPrivate reports whether the mode of the template f, or that of a directory above it, keeps the ordinary users of
+// a node from reading what it makes.
+func (u SecretUse) IsPrivate(o fleet.Overlay, f fleet.OverlayFile) bool {
+	return f.Mode == 0 && u.callsSecret || f.Mode != 0 && f.Mode&0o004 == 0 || !u.namesFiles && isHidden(o, f.Path)
+}
+
+// isHidden reports whether a path is below a directory that ordinary users cannot enter.
+func isHidden(o fleet.Overlay, at string) bool {
+	for dir := path.Dir(at); dir != "/"; dir = path.Dir(dir) {
 		if d, _ := o.File(dir); dir == "/root" || d.Mode != 0 && d.Mode&0o001 == 0 && !d.Implicit {
-			return false
+			return true
 		}
 	}
-	return made.Mode&0o004 != 0 && len(made.Content) > 0 && !isPublic(made.Path)
+	return false
+}
+
+// isExposed reports whether all users of a node can read a file of an overlay that is not meant to be public.
+func isExposed(o fleet.Overlay, made fleet.NodeFile) bool {
+	return made.Mode&0o004 != 0 && len(made.Content) > 0 && !isPublic(made.Path) && !isHidden(o, made.Path)
 }
 
 // exposure returns the warning about a template whose files are exposed. No umask takes the right to write from the

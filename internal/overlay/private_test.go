@@ -34,6 +34,45 @@ func TestWhichTemplatesReadSecrets(t *testing.T) {
 	}
 }
 
+func TestWhichTemplatesWriteAPasswordWithoutNamingIt(t *testing.T) {
+	for want, templates := range map[bool][]string{
+		true: {
+			`{{ .Ipmi }}`, `{{ .Ipmi | toJson }}`, `{{ toYaml $.ThisNode }}`, `{{ printf "%v" .AllNodes }}`, `{{ . }}`,
+			`{{ toJson (index .AllNodes 0).Ipmi }}`, `{{ upper (toJson .Node) }}`, `{{ with .Ipmi }}{{ . }}{{ end }}`,
+			`{{ range $i, $n := .AllNodes }}{{ if $i }}{{ toJson $n }}{{ end }}{{ end }}`,
+			`{{ $text := toJson .Ipmi }}{{ $text }}`, `{{ with .Rack }}{{ else }}{{ . }}{{ end }}`,
+			`{{ define "a" }}{{ toJson . }}{{ end }}{{ template "a" .Ipmi }}`, `{{ print (len .Tags) .Ipmi }}`,
+		},
+		false: {
+			`{{ .Ipmi.Ipaddr }}`, `{{ toJson .Ipmi.Tags }}`, `{{ if .Ipmi }}{{ .ThisNode.Ipmi.UserName }}{{ end }}`,
+			`{{ with .Ipmi }}{{ with .Ipaddr }}{{ . }}{{ end }}{{ end }}`, `{{ len .AllNodes }} {{ .AllNodes | len }}`,
+			`{{ (index .AllNodes 0).Id }}`, `{{ range $i, $n := .AllNodes }}{{ $i }} {{ $n.Id }}{{ end }}`,
+			`{{ range .Profiles }}{{ if . }}{{ else if $.Rack }}{{ end }}{{ . }}{{ end }}`, `{{ .Tags.Node }}`,
+			`{{ define "a" }}{{ .Id }}{{ end }}{{ template "a" . }}`, `{{ $n := .ThisNode }}{{ $n.Rack }}`,
+			`{{ define "a" }}{{ . }}{{ end }}{{ template "a" .Id }}`, `{{ "a.Ipmi" }}{{/* .Ipmi */}}`,
+			`{{ end }}{{ else }}{{ ) }}{{ template }}{{ define }}{{ = }}{{}}`,
+		},
+	} {
+		for _, template := range templates {
+			if got := SecretUseOf(fleet.OverlayFile{Path: "/f.ww"}, []byte(template)).Any(); got != want {
+				t.Errorf("%s: got %t, want %t", template, got, want)
+			}
+		}
+	}
+}
+
+func TestWhichPathsArePublic(t *testing.T) {
+	for at, want := range map[string]bool{
+		"/etc/ssh/ssh_known_hosts": true, "/home/mia/.ssh/authorized_keys2": true, "authorized_keys": true,
+		"/etc/ssh/authorized_keys.d/mia": true, "/etc/ssh/mia.authorized_keys": true, "/etc/ca.pub": true,
+		"/etc/known_hosts_token": false, "/etc/unknown_hosts": false, "/etc/authorized_keys_ldap/password": false,
+	} {
+		if got := isPublic(at); got != want {
+			t.Errorf("%s: got %t, want %t", at, got, want)
+		}
+	}
+}
+
 // The templates are as any release may have stored them.
 func TestModesOfStoredTemplatesWithSecrets(t *testing.T) {
 	const secret, include = `{{ Secret "banner" }}`, `{{ Include "banner" }}`
@@ -49,6 +88,9 @@ func TestModesOfStoredTemplatesWithSecrets(t *testing.T) {
 		"Include":                 {path: "/k.ww", template: include, want: "0644 named"},
 		"Include with a mode":     {path: "/k.ww", template: include, mode: 0o644, want: "0644"},
 		"Include in root's home":  {path: "/root/k.ww", template: include, want: "0644"},
+		"a whole BMC":             {path: "/k.ww", template: `{{ toJson .Ipmi }}`, want: "0644 named"},
+		"a whole node":            {path: "/k.ww", template: `{{ toJson .ThisNode }}`, want: "0644 named"},
+		"all nodes":               {path: "/k.ww", template: `{{ toJson .AllNodes }}`, want: "0644 named"},
 		"an account file":         {path: "/etc/group.ww", template: secret, want: "0644"},
 		"public keys":             {path: "/etc/ssh/authorized_keys/mia.ww", template: secret, want: "0644"},
 		"from Warewulf":           {path: "/k.ww", template: include, warewulf: "4.6", mode: 0o644, want: "0644 named"},

@@ -363,7 +363,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 		err = new(missingSecrets)
 	}
 	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}
-	result.secret = of.read&(1<<inSecrets|1<<inIpmi) != 0
+	result.secret = of.read&(1<<inSecrets|1<<inIpmi) != 0 || of.read&(1<<inNodes) != 0 && t.secrets.reads[bmcPassword]
 	if errors.As(err, new(*MissingFile)) || errors.Is(err, fleet.ErrUnavailable) {
 		return result
 	}
