@@ -38,6 +38,8 @@ func (proofs) Compare(context.Context, rules.Change, func(int, int)) ([]overlay.
 	return nil, nil
 }
 
+func (proofs) Content(fleet.Digest) ([]byte, error) { return nil, nil }
+
 func (p proofs) CheckNode(context.Context, string) ([]*overlay.Failure, error) { return p.now, nil }
 
 func (p proofs) Parse(context.Context, []overlay.Source) error { return nil }

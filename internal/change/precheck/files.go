@@ -22,6 +22,8 @@ type FileChecker interface {
 	Parse(ctx context.Context, sources []overlay.Source) error
 	// Compare returns the files of the nodes of a change that differ after it. The change adds and deletes no node.
 	Compare(ctx context.Context, c rules.Change, progress func(done, total int)) ([]overlay.FileChange, error)
+	// Content returns a stored content of a file of an overlay.
+	Content(d fleet.Digest) ([]byte, error)
 	// CheckNode returns what is wrong for one node now.
 	CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error)
 	// Findings returns what is wrong for all nodes now. If that takes more than a few seconds, it returns what the
@@ -79,16 +81,57 @@ func (c Checker) proveFiles(ctx context.Context, change rules.Change) (warnings 
 	return limitFileWarnings(warnings), harm.Err(harms...)
 }
 
-// exposedSecret returns a harm if a change opens a template with a secret to all users without choosing a mode. That
-// happens if it undoes a chmod, or puts a whole overlay, whose contents the controller does not look at.
+// checkOpenedSecrets returns a harm for each private template with a secret that all users can read after a change.
+// It needs no node, since nothing asks when a node gets the overlay later.
+func (c Checker) checkOpenedSecrets(_ context.Context, change rules.Change) ([]string, error) {
+	if c.Files == nil || c.ChoosesModes {
+		return nil, nil
+	}
+	var harms []fleet.Harm
+	for _, put := range change.Edit.Puts {
+		if put.Overlay == nil {
+			continue
+		}
+		name := put.Overlay.Name
+		before, after := mergedOverlay(change.Before, name), mergedOverlay(change.After, name)
+		for _, now := range after.Files {
+			old, existed := before.File(now.Path)
+			if !existed || !now.IsTemplate() {
+				continue
+			}
+			use := c.secretUse(now)
+			if use.Any() && !use.IsPrivate(after, now) && c.secretUse(old).IsPrivate(before, old) {
+				harms = append(harms, harm.New(fleet.HarmExposeSecrets, []string{name + ":" + now.Path},
+					"all users of nodes could read the secret in %s of overlay %s, which is private now",
+					now.Path, name))
+			}
+		}
+	}
+	return nil, harm.Err(harms...)
+}
+
+// mergedOverlay returns an overlay with its files that come with Samara.
+func mergedOverlay(s fleet.State, name string) fleet.Overlay {
+	own, _ := s.Overlay(name)
+	return overlay.Merge(overlay.ShippedIn(s)[name], own)
+}
+
+func (c Checker) secretUse(f fleet.OverlayFile) overlay.SecretUse {
+	content, isNew := c.Contents[f.Digest]
+	if !isNew && f.Size > 0 {
+		content, _ = c.Files.Content(f.Digest) // proveFiles refuses a template whose content is lost
+	}
+	return overlay.SecretUseOf(f, content)
+}
+
+// exposedSecret returns a harm if a change adds a template with a secret that has no mode. That happens if it puts a
+// whole overlay, whose modes the controller does not complete.
 func (c Checker) exposedSecret(change rules.Change, f overlay.Finding) []fleet.Harm {
 	before, _ := change.Before.Overlay(f.Overlay)
 	after, _ := change.After.Overlay(f.Overlay)
-	old, existed := before.File(f.Path)
+	_, existed := before.File(f.Path)
 	now, _ := after.File(f.Path)
-	undoes, wasPrivate := c.Restores || c.Reverts, old.Mode != 0 && old.Mode&0o004 == 0
-	opens := wasPrivate && (undoes || now.Mode == 0) || !existed && !undoes && now.Mode == 0
-	if !opens || change.Edit.Import {
+	if existed || now.Mode != 0 || c.Restores || c.Reverts || change.Edit.Import {
 		return nil
 	}
 	return []fleet.Harm{harm.New(fleet.HarmExposeSecrets, []string{f.Overlay + ":" + f.Path},

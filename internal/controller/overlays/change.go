@@ -88,15 +88,23 @@ func (o *Service) fileByDigest(state fleet.State, d fleet.Digest) (api.FileConte
 
 // change adds, replaces and deletes files of an overlay.
 func (o editor) change(ctx context.Context, r *api.Request, c api.OverlayChange) (api.Change, error) {
-	return o.changeAll(ctx, r, api.OverlaysChange{Overlays: map[string]api.OverlayChange{r.PathValue("overlay"): c}})
+	all := api.OverlaysChange{Overlays: map[string]api.OverlayChange{r.PathValue("overlay"): c}}
+	return o.changeWith(ctx, r, all, precheck.Options{ChoosesModes: true})
 }
 
 // fileContents are the contents of files of overlays, by digest.
 type fileContents = map[fleet.Digest][]byte
 
-// changeAll changes several overlays, and other objects with them. A majority of the controllers holds the contents of
-// files before the state names them. A dry run and a change that is refused store nothing.
+// changeAll changes several overlays, and other objects with them.
 func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
+	return o.changeWith(ctx, r, all, precheck.Options{Applies: len(all.Edit.Puts) > 0})
+}
+
+// changeWith makes a change with some options for its checks. A majority of the controllers holds the contents of
+// files before the state names them. A dry run and a change that is refused store nothing.
+func (o editor) changeWith(
+	ctx context.Context, r *api.Request, all api.OverlaysChange, checks precheck.Options,
+) (api.Change, error) {
 	files, contents, err := hashContents(r.State, all)
 	if err != nil {
 		return api.Change{}, err
@@ -109,7 +117,8 @@ func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysC
 		return api.Change{}, err
 	}
 	upload := o.Manager.NewUpload(contents)
-	options := api.EditOptions{Options: precheck.Options{Contents: contents, Applies: len(all.Edit.Puts) > 0}}
+	checks.Contents = contents
+	options := api.EditOptions{Options: checks}
 	if len(contents) > 0 {
 		options.StoreContents = upload.Store
 	}
@@ -176,7 +185,7 @@ func (o *Service) overlaysEdit(
 		}
 		changed := files[name]
 		if !edit.Import { // nodes are to get what they had from Warewulf
-			changed = o.withPrivateModes(state, name, changed, brought)
+			changed = withPrivateModes(state, name, changed, brought, o.Content)
 		}
 		own, err := changedOverlay(state, name, all.Overlays[name], changed)
 		if err != nil {

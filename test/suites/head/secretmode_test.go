@@ -102,7 +102,7 @@ func TestOnlyRootReadsASecretUnlessAModeIsChosen(t *testing.T) {
 	if harms, _ := errors.AsType[fleet.Harms](err); len(harms) != 1 || harms[0].Kind != fleet.HarmExposeSecrets {
 		t.Errorf("rollback: got %v, want it refused since it exposes a secret", err)
 	}
-	send("/old.ww", include, fleet.Edit{Import: true})
+	h.samara(t, "rollback", strconv.FormatUint(exposed, 10), "--yes", "--expose-secrets")
 	stored, err := client.Configuration(t.Context(), 0)
 	if err != nil {
 		t.Fatal(err)
