@@ -61,6 +61,8 @@ type Options struct {
 	Reverts bool
 	// ChoosesPrimary is set if the author sets or unsets primary_network explicitly.
 	ChoosesPrimary bool
+	// ChoosesModes is set if the author changes files of one overlay, as chmod does, and so means their modes.
+	ChoosesModes bool
 	// Contents are the new files of overlays, by digest. They are not stored yet, and a dry run never stores them.
 	Contents map[fleet.Digest][]byte
 }
@@ -90,6 +92,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 		ifNodesChange(c.checkMoves),
 		ifNodesChange(c.checkTaints),
 		ifNodesChange(c.warnOfModules),
+		c.checkOpenedSecrets,
 		c.proveHeldFiles,
 		c.proveFiles,
 	}
