@@ -89,9 +89,9 @@ func (c *Client) NodeDisks(ctx context.Context, selection string) (NodeDisks, er
 }
 
 // forecasts takes as long as it needs: an image is verified before it is read for the first time.
-func (h DiskHandler) forecasts(ctx context.Context, r *Request, nodes []string) ([]diskcheck.Forecast, error) {
+func (h DiskHandler) forecasts(ctx context.Context, s fleet.State, nodes []string) ([]diskcheck.Forecast, error) {
 	defer patience.Step(ctx, "check disks")()
-	all := h.View.Disks().Forecasts(ctx, r.State, nodes)
+	all := h.View.Disks().Forecasts(ctx, s, nodes)
 	return all, ctx.Err()
 }
 
@@ -108,7 +108,7 @@ func (h DiskHandler) listDisks(ctx context.Context, r *Request, _ None) (d NodeD
 		d.Nodes, d.Losses = []diskcheck.Forecast{}, h.View.Disks().Losses(ctx, r.State, names)
 		return d, err
 	}
-	d.Nodes, err = h.forecasts(ctx, r, names)
+	d.Nodes, err = h.forecasts(ctx, r.State, names)
 	for i, f := range d.Nodes {
 		if b := h.View.Present(f.Name); !b.IsSilent(r.now()) {
 			d.Nodes[i].Running = b.Disks
@@ -127,11 +127,6 @@ func (h DiskHandler) switchDisks(ctx context.Context, r *Request, q DiskSwitchRe
 		const text = "cluster %w: revision %d changed it after revision %d; look at it again"
 		return done, fmt.Errorf(text, fleet.ErrConflict, last, q.Shown)
 	}
-	all, err := h.forecasts(ctx, r, overlay.NodeNames(r.State))
-	if err != nil {
-		return done, err
-	}
-	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
 	o := EditOptions{Options: precheck.Options{Restores: true}} // nodes have lived with their settings
 	unchanged := fleet.Condition{Revision: r.State.Revision()}
 	command := fleet.EnableDisks{Enabled: q.Enabled}
@@ -145,6 +140,15 @@ func (h DiskHandler) switchDisks(ctx context.Context, r *Request, q DiskSwitchRe
 		return done, err
 	}
 	command.Releases = releases
+	released, err := diskcheck.WithReleases(r.State, releases)
+	if err != nil {
+		return done, err
+	}
+	all, err := h.forecasts(ctx, released, overlay.NodeNames(r.State))
+	if err != nil {
+		return done, err
+	}
+	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
 	done.Change, err = h.Changer.propose(ctx, r, o, command, unchanged)
 	done.Harms = append(done.Harms, harms...)
 	field := Field{Name: "disks_enabled", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(q.Enabled)}

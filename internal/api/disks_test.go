@@ -123,8 +123,9 @@ func TestSwitchingDisksOnIsAHarmIfItErasesWhatSamaraHasKept(t *testing.T) {
 		t.Fatalf("got %v, want a harm", err)
 	}
 	c.Accepts = []string{string(fleet.HarmEraseData)}
-	if _, err := SwitchDisks.Send(ctx, c, on, ChangeOptions{}); err != nil || rig.State().ReleasedData("n1") == nil {
-		t.Errorf("got %v, want a release", err)
+	done, err := SwitchDisks.Send(ctx, c, on, ChangeOptions{})
+	if err != nil || rig.State().ReleasedData("n1") == nil || done.Notes[0].Kind != "destroys" {
+		t.Errorf("got %+v, %v; want a release, and a note of what it erases", done.Notes, err)
 	}
 }
 

@@ -20,24 +20,42 @@ func (s Source) Released(state fleet.State, node string) []string {
 }
 
 // released returns what a person has released on a node, and what its last boot has formatted for a wipe setting.
-// That boot is the one which has reported the known disks, and it must have reported success.
+// Boots that ended before they set up the disks are passed over, if they were to format the same filesystem.
 func (f *forecaster) released(node string) []string {
 	ids := slices.Clone(f.state.ReleasedData(node))
 	if f.Boots == nil {
 		return ids
 	}
 	boots := f.Boots(node)
-	at := slices.IndexFunc(boots, func(b fleet.Boot) bool { return b.Disks.Inventory != "" })
-	if at < 0 || boots[at].Disks.Failure != "" || !boots[at].Reached(fleet.PhaseMounted) {
+	at := slices.IndexFunc(boots, func(b fleet.Boot) bool {
+		return b.Disks.Inventory != "" && (b.Disks.Failure != "" || b.Reached(fleet.PhaseMounted))
+	})
+	if at < 0 {
 		return ids
 	}
+	last, later := boots[at], boots[:at]
 	// A soft reboot formats nothing, and has the mounts of the boot that did.
-	hasFormatted := slices.ContainsFunc(boots[at].Phases, func(e fleet.PhaseEvent) bool {
+	hasFormatted := slices.ContainsFunc(last.Phases, func(e fleet.PhaseEvent) bool {
 		return e.Phase == fleet.PhaseMounted && strings.Contains(e.Detail, ", "+string(diskplan.Format)+" ")
 	})
+	if last.Disks.Failure != "" && !hasFormatted {
+		return ids
+	}
+	// What has no mark counts only if the known disks are those of a boot that has reported nothing but success.
+	isProven := last.Disks.Failure == "" &&
+		!slices.ContainsFunc(later, func(b fleet.Boot) bool { return b.Disks.Inventory != "" })
 	found, _, _ := f.Inventory(node)
-	for _, fs := range f.layoutOf(node, boots[at]).Filesystems {
-		if fs.Format != "" && fs.Wipe != nil && *fs.Wipe {
+	for _, fs := range f.layoutOf(node, last).Filesystems {
+		empties := func(o fleet.Filesystem) bool {
+			return o.Device == fs.Device && o.Format != "" && o.Wipe != nil && *o.Wipe
+		}
+		mayHaveKept := func(b fleet.Boot) bool {
+			return b.Settings != "" && !slices.ContainsFunc(f.layoutOf(node, b).Filesystems, empties)
+		}
+		if !empties(fs) || slices.ContainsFunc(later, mayHaveKept) {
+			continue
+		}
+		if ids = append(ids, diskplan.EmptiedBy(fs, found)...); isProven {
 			ids = append(ids, diskplan.DataOf(fs, found, !hasFormatted)...)
 		}
 	}
@@ -107,6 +125,14 @@ func (s Source) Erasures(c Change) (harms []fleet.Harm, releases []fleet.DiskRel
 	h := harm.New(fleet.HarmEraseData, nodes, "the next boot of %s erases data that is kept so far: %s",
 		fleet.NodeRange(slices.Compact(slices.Clone(nodes))), phrase.List(slices.Compact(lost), 4))
 	return []fleet.Harm{h}, releases
+}
+
+// WithReleases returns a state as it is once the releases of Erasures are stored. It is for forecasts.
+func WithReleases(state fleet.State, releases []fleet.DiskRelease) (fleet.State, error) {
+	if releases == nil {
+		return state, nil
+	}
+	return state.Apply(fleet.Entry{Command: fleet.ReleaseDisks{Nodes: releases}}, state.Revision()+1)
 }
 
 // appliedInput is latestInput while disks are on, and zero otherwise.

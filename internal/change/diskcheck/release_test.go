@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/node/pending"
 )
 
@@ -144,6 +145,57 @@ func TestWhatTheLastBootHasFormattedCountsAsReleased(t *testing.T) {
 		s.Boots = func(string) []fleet.Boot { return []fleet.Boot{{ID: "the boot that enrolls"}, b} }
 		if got := waiting(t, s, apply(t, then, fleet.Put(node(t, "n1", c.now)))); got != c.waits {
 			t.Errorf("%s: got %q waiting, want %q", name, got, c.waits)
+		}
+	}
+}
+
+func TestMarkOnAWholeDiskCountsOnlyUntilABootKeepsTheData(t *testing.T) {
+	keeping := apply(t, newCluster(t), fleet.Put(node(t, "n1", keptData)))
+	wiping := apply(t, keeping, fleet.Put(node(t, "n1", wipedData)))
+	boot := func(s fleet.State, inventory, summary, failure string) fleet.Boot {
+		n, _ := s.Resolve("n1")
+		b := fleet.Boot{Settings: pending.Target{State: s, Config: s}.Digest(n, nil, "")}
+		b.Disks.Inventory, b.Disks.Failure, b.Files.System.Revision = inventory, failure, s.Revision()
+		if summary != "" {
+			b.Phases = []fleet.PhaseEvent{{Phase: fleet.PhaseMounted, Detail: "disks: " + summary}}
+		}
+		return b
+	}
+	const formats = "1 found, format 1, mount 1"
+	emptied, kept := boot(wiping, "1", formats, ""), boot(keeping, "1", "1 found, keep 1, mount 1", "")
+	unfinished, refused := boot(wiping, "1", "", ""), boot(wiping, "1", "failed", "the layout is refused")
+	holding := func(uuid string) fleet.DiskInventory {
+		found, _, _ := used().Inventory("n1")
+		found.Disks[1].Content.UUID = uuid
+		return found
+	}
+	n, _ := wiping.Resolve("n1")
+	for name, c := range map[string]struct {
+		boots  []fleet.Boot // the newest first
+		erases bool
+	}{
+		"emptied":                   {[]fleet.Boot{emptied, kept}, true},
+		"unfinished boots since":    {[]fleet.Boot{unfinished, {}, unfinished, emptied}, true},
+		"a mount that failed later": {[]fleet.Boot{boot(wiping, "1", formats, "/data is read-only")}, true},
+		"kept":                      {[]fleet.Boot{kept, emptied}, false},
+		"kept without a report":     {[]fleet.Boot{boot(keeping, "", "", ""), emptied}, false},
+		"kept, and then unfinished": {[]fleet.Boot{unfinished, kept, emptied}, false},
+		"refused":                   {[]fleet.Boot{refused, emptied}, false},
+		"a new node":                {nil, false},
+	} {
+		s := Source{
+			Boots: func(string) []fleet.Boot { return c.boots },
+			Inventory: func(string) (fleet.DiskInventory, time.Time, bool) {
+				return holding(fleet.OwnGUIDPrefix + "reported"), time.Time{}, true
+			},
+		}
+		o := diskplan.Options{Released: s.Released(wiping, "n1")}
+		for uuid, want := range map[string]bool{
+			fleet.OwnGUIDPrefix + "reported": c.erases, fleet.OwnGUIDPrefix + "newer": c.erases, "theirs": false,
+		} {
+			if _, err := diskplan.New(n.DiskLayout(), holding(uuid), o); (err == nil) != want {
+				t.Errorf("%s, with the UUID %s: got %v, want it erased: %t", name, uuid, err, want)
+			}
 		}
 	}
 }

@@ -17,16 +17,25 @@ import (
 // checkDisks returns why the disks of a node would not work after a change, or else warnings and harms. A rollback and
 // an import bring what a site has lived with, so only a harm stops them.
 func (c Checker) checkDisks(ctx context.Context, change rules.Change) ([]string, error) {
-	if len(change.Nodes) == 0 {
+	return c.judgeDisks(ctx, diskChange(change, c.Restores || change.Edit.Import), true)
+}
+
+// judgeDisks is checkDisks for any change. If that stores the releases of its harms, the warnings count on them.
+func (c Checker) judgeDisks(ctx context.Context, disks diskcheck.Change, storesReleases bool) (_ []string, err error) {
+	if len(disks.Nodes) == 0 {
 		return nil, nil
 	}
 	defer patience.Step(ctx, "check disks")()
-	disks := diskChange(change, c.Restores || change.Edit.Import)
+	harms, releases := c.Disks.Erasures(disks)
+	if storesReleases {
+		if disks.After, err = diskcheck.WithReleases(disks.After, releases); err != nil {
+			return nil, err
+		}
+	}
 	warnings, refusal := c.Disks.Check(ctx, disks)
 	if err := cmp.Or(ctx.Err(), refusal); err != nil {
 		return nil, err
 	}
-	harms, _ := c.Disks.Erasures(disks)
 	return warnings, harm.Err(harms...)
 }
 
@@ -54,8 +63,21 @@ func (c Checker) withReleases(ctx context.Context, r Result, change rules.Change
 
 // warnOfDisks is checkDisks for a change of images, which only a harm stops.
 func (c Checker) warnOfDisks(ctx context.Context, change rules.Change) ([]string, error) {
-	c.Restores = true
-	return c.checkDisks(ctx, change)
+	return c.judgeDisks(ctx, diskChange(change, true), false)
+}
+
+// checkRevisionDisks returns a check for the harm of the disk settings that a rollout of a revision gives its nodes.
+func (c Checker) checkRevisionDisks(plan fleet.Rollout) check {
+	return func(_ context.Context, change rules.Change) (_ []string, err error) {
+		if plan.Config == 0 || !change.Before.DisksEnabled() {
+			return nil, nil
+		}
+		if change.After, err = change.Before.At(plan.Config); err != nil {
+			return nil, nil // the rollout itself is refused
+		}
+		harms, _ := c.Disks.Erasures(diskChange(change, true))
+		return nil, harm.Err(harms...)
+	}
 }
 
 func diskChange(c rules.Change, lenient bool) diskcheck.Change {

@@ -210,7 +210,7 @@ func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet
 	names := slices.Concat(plan.Waves...)
 	if plan.Image.IsZero() {
 		change := rules.Change{Before: state, After: state, Nodes: names}
-		return run(ctx, change, c.warnOfSecureBoot, c.checkRefreshTaints(plan))
+		return run(ctx, change, c.warnOfSecureBoot, c.checkRefreshTaints(plan), c.checkRevisionDisks(plan))
 	}
 	var nodes []fleet.Node
 	for _, name := range names {

@@ -95,6 +95,8 @@ func checkRevertible(state fleet.State, r fleet.Record) error {
 		why = "it is about faults of hardware; a fault that was cleared comes back only with the next error of its part"
 	case strings.HasPrefix(r.Kind, "node.secret."):
 		why = "it changed secrets of nodes; for their previous contents: samara secret restore PATH --nodes NODES"
+	case r.Kind == fleet.ReleaseDisks{}.Kind():
+		why = "it made or ended a release of disks; to end one: samara disks release NODES --cancel"
 	case len(r.Changed) > 0:
 		why = "Samara made it; change " + r.Changed[0].Ref().String() + " yourself"
 	case len(o.Secrets) == 1 && isKept(state, o.Secrets[0]):

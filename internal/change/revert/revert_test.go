@@ -244,6 +244,8 @@ func TestWhatCannotBeRevertedHasAdvice(t *testing.T) {
 	refuses(image, "rollout r has changed the image of node n1 to debian:2")
 	refuses(do(fleet.StepRollout{Name: "r", Begin: 2}), "a step of a rollout")
 	refuses(do(fleet.EnableDisks{Enabled: !s.state.DisksEnabled()}), "samara disks --help")
+	release := fleet.ReleaseDisks{Nodes: []fleet.DiskRelease{{Node: "n1", Data: []string{"a"}}}}
+	refuses(do(release), "samara disks release NODES --cancel")
 	secret := fleet.SetSecretFile{File: fleet.SecretFile{Path: "/key", Sealed: fleet.Secret("x")}, KeepPrevious: true}
 	refuses(do(secret), "samara secret --help")
 	replaced := do(secret)

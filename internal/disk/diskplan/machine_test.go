@@ -3,6 +3,7 @@ package diskplan
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -18,7 +19,9 @@ type machine struct {
 	arrays map[string]fleet.DiskContent // what each holds, by its UUID
 	made   int                          // identifiers
 
-	released []string // by a person
+	released []string        // by a person
+	emptied  []string        // what a controller lists after the last boot
+	kept     map[string]bool // the UUIDs of what was made to be emptied, and has been kept by a boot since
 
 	afterWrite func(*machine)
 }
@@ -29,7 +32,8 @@ func newMachine(disks ...fleet.FoundDisk) *machine {
 
 func (m *machine) clone() *machine {
 	c := &machine{disks: slices.Clone(m.disks), arrays: map[string]fleet.DiskContent{}, made: m.made}
-	c.released = slices.Clone(m.released)
+	c.released, c.emptied, c.kept = slices.Clone(m.released), m.emptied, map[string]bool{}
+	maps.Copy(c.kept, m.kept)
 	for at := range c.disks {
 		c.disks[at].Partitions = slices.Clone(c.disks[at].Partitions)
 	}
@@ -186,8 +190,9 @@ func (m *machine) release(l fleet.DiskLayout, o Options) {
 
 // boot plans a layout and carries the plan out.
 func (m *machine) boot(l fleet.DiskLayout, o Options) (Plan, error) {
-	o.Released = m.released
+	o.Released = slices.Concat(m.released, m.emptied)
 	plan, err := New(l, m.inventory(), o)
+	m.emptied = nil
 	for _, t := range plan.Tables {
 		m.writeTable(t)
 	}
@@ -216,6 +221,13 @@ func (m *machine) boot(l fleet.DiskLayout, o Options) (Plan, error) {
 		}
 		if v.Make {
 			m.format(v, running[v.Path])
+		} else if c := m.content(v.Path); c != nil && (c.Type == "xfs" || c.Type == "ext4") {
+			m.kept[c.UUID] = strings.HasPrefix(c.UUID, fleet.OwnGUIDPrefix)
+		}
+	}
+	for _, v := range plan.Volumes {
+		if wipes(v.Filesystem) {
+			m.emptied = append(m.emptied, EmptiedBy(v.Filesystem, m.inventory())...)
 		}
 	}
 	return plan, err

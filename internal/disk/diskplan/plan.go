@@ -23,7 +23,7 @@ type Options struct {
 	ImageSize int64 // the bytes that the cache must hold; 0 if that is not known
 
 	Released    []string // the ids of the Data that wipe settings may erase, although it is not marked for that
-	OwnReleased bool     // whether that includes all partitions that Samara has made
+	OwnReleased bool     // whether that includes all partitions that Samara has made, and all that has its UUID
 }
 
 // A Plan is what a boot does with the disks. The zero value leaves them alone.

@@ -282,6 +282,13 @@ func TestBootAfterAResetAtAnyWriteIsRight(t *testing.T) {
 		m.release(l, image)
 		m.afterWrite = func(interrupted *machine) {
 			next := renamed(interrupted)
+			// If the first boot that empties a whole disk ends before its report, a controller knows no such boot. The
+			// filesystem that it has made then needs a release of its own, as docs/reference/disk-rules.md states.
+			for _, f := range l.Filesystems {
+				if wipes(f) {
+					next.emptied = append(next.emptied, EmptiedBy(f, next.inventory())...)
+				}
+			}
 			if _, err := next.boot(l, image); err != nil || next.String() != c.want {
 				t.Errorf("%s, reset at %s:\ngot  %s, %v\nwant %s", name, interrupted, next, err, c.want)
 			}

@@ -1,7 +1,8 @@
 package diskplan
 
 // A wipe setting says what a layout needs erased. Whether that may happen belongs to the data: Samara has made it to be
-// emptied at each boot and has marked it so, or a person has released it. A plan that erases other data is refused.
+// emptied at each boot and no boot has kept it since, or a person has released it. A plan that erases other data is
+// refused.
 
 import (
 	"cmp"
@@ -14,8 +15,12 @@ import (
 )
 
 // Disposable is the GPT attribute of a partition that the layout of the last boot empties at each boot. It counts only
-// in Samara's own tables. Elsewhere the mark is a UUID of the filesystem or array that begins with fleet.OwnGUIDPrefix.
+// in Samara's own tables. Elsewhere the only mark is a UUID that begins with fleet.OwnGUIDPrefix. A boot that keeps the
+// data cannot remove that one, so it counts only on the devices that a controller lists: see EmptiedBy.
 const Disposable = 1 << 56
+
+// anyMarked is the second part of an id that stands for whatever Samara has made on a device to be emptied.
+const anyMarked = "-marked"
 
 // Data is what a disk or a partition holds.
 type Data struct {
@@ -86,12 +91,13 @@ func (p *planner) erase(v *device) {
 	p.plan.Erased = append(p.plan.Erased, d)
 }
 
-// isDisposable reports whether Samara has made the content of v to be emptied at each boot.
+// isDisposable reports whether Samara has made the content of v to be emptied at each boot, and has not kept it since.
 func (p *planner) isDisposable(v *device) bool {
 	c := v.content
 	hasOurUUID := strings.HasPrefix(c.UUID, fleet.OwnGUIDPrefix)
 	if v.isDisk() || !v.disk.IsOurs() {
-		return hasOurUUID
+		device, _ := v.idOf()
+		return hasOurUUID && (p.options.OwnReleased || slices.Contains(p.options.Released, device+anyMarked))
 	}
 	// The attribute outlasts a filesystem or an array that somebody else makes on the partition.
 	isDeclared := slices.ContainsFunc(p.layout.RAID, func(r fleet.RAID) bool {
@@ -131,17 +137,35 @@ func (p *planner) markDisposable() {
 // DataOf returns the ids of the data of a filesystem on a running node that has it as declared: that of its device, or
 // of the members of its array. Only devices in use count if inUse is set, or if different ones have its name.
 func DataOf(f fleet.Filesystem, found fleet.DiskInventory, inUse bool) (ids []string) {
+	for _, v := range devicesOf(f, found, inUse) {
+		device, content := v.idOf()
+		ids = append(ids, device+content)
+	}
+	return ids
+}
+
+// EmptiedBy returns the ids that let a boot erase again what an earlier one has made for a filesystem with a wipe
+// setting. They do not depend on the UUID, since a boot that fails may not have reported the new one.
+func EmptiedBy(f fleet.Filesystem, found fleet.DiskInventory) (ids []string) {
+	f.Format = "" // the inventory may be from before the format
+	for _, v := range devicesOf(f, found, false) {
+		if v.isDisk() || !v.disk.IsOurs() {
+			device, _ := v.idOf()
+			ids = append(ids, device+anyMarked)
+		}
+	}
+	return ids
+}
+
+func devicesOf(f fleet.Filesystem, found fleet.DiskInventory, inUse bool) []*device {
 	all := slices.DeleteFunc(localDevices(found), func(v *device) bool {
 		c := v.content
 		isOther := f.Format != "" && c.Type != fleet.ContentUnknown && family(c.Type) != family(f.Format)
 		return !v.backs(f.Device) || v.hasPath(f.Device) && isOther
 	})
 	isOne := !slices.ContainsFunc(all, func(v *device) bool { return v.content.UUID != all[0].content.UUID })
-	for _, v := range all {
-		if isOne && !inUse || v.content.InUse != "" {
-			device, content := v.idOf()
-			ids = append(ids, device+content)
-		}
+	if isOne && !inUse {
+		return all
 	}
-	return ids
+	return slices.DeleteFunc(all, func(v *device) bool { return v.content.InUse == "" })
 }

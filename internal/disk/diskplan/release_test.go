@@ -19,6 +19,16 @@ func TestWipeSettingErasesOnlyWhatIsMarkedOrReleased(t *testing.T) {
 	boot := func(settings string) func(*machine) {
 		return func(m *machine) { _, _ = m.boot(layout(t, settings), image) }
 	}
+	keptAt := func(device string) string { return filesystem(device, `,"format":"xfs"`) }
+	const onDisks = `"raid":[{"name":"r","devices":["/dev/nvme0n1","/dev/nvme1n1"]}],`
+	inTheirTable := func(then string) given {
+		return given{disks{foreign(nvme(0), xfs)}, "", func(m *machine) {
+			m.release(layout(t, wipedAt("/dev/nvme0n1p1")), image)
+			boot(wipedAt("/dev/nvme0n1p1"))(m)
+			m.released = nil
+			boot(then)(m)
+		}}
+	}
 	reformat := func(path string) func(*machine) { return func(m *machine) { *m.content(path) = xfs } }
 	for name, c := range map[string]struct {
 		given    given
@@ -44,6 +54,14 @@ func TestWipeSettingErasesOnlyWhatIsMarkedOrReleased(t *testing.T) {
 		"a cache": {with(foreign(nvme(0), xfs)), onS0(
 			`{"label":"samara-cache","size_mib":30720},{"label":"samara-rw"}`, `,"wipe_table":true`) + root,
 			"nvme0n1p1"},
+		"a disk, emptied and then kept": {two(wipedAt("/dev/nvme0n1"), boot(keptAt("/dev/nvme0n1"))),
+			wipedAt("/dev/nvme0n1"), "nvme0n1"},
+		"their partition, likewise": {inTheirTable(keptAt("/dev/nvme0n1p1")), wipedAt("/dev/nvme0n1p1"), "nvme0n1p1"},
+		"an array of disks, likewise": {two(onDisks+wipedAt("/dev/md/r"), boot(onDisks+keptAt("/dev/md/r"))),
+			onDisks + wipedAt("/dev/md/r"), "nvme0n1 nvme1n1"},
+
+		"their emptied partition":   {inTheirTable(wipedAt("/dev/nvme0n1p1")), wipedAt("/dev/nvme0n1p1"), ""},
+		"an emptied array of disks": {two(onDisks + wipedAt("/dev/md/r")), onDisks + wipedAt("/dev/md/r"), ""},
 
 		"blank disks":              {two(""), wiped, ""},
 		"emptied scratch":          {two(wiped), wiped, ""},
@@ -183,13 +201,13 @@ func plant(t *rapid.T, m *machine) {
 	}
 }
 
-// precious returns the places of all that was not made to be emptied, with the bytes that each takes.
+// precious returns the places of all that was not made to be emptied or was kept since, with the bytes that each takes.
 func (m *machine) precious() map[string]int64 {
 	all := map[string]int64{}
 	add := func(serial string, start, size int64, c fleet.DiskContent) {
 		inside := m.arrays[c.UUID]
 		isKept := func(c fleet.DiskContent) bool { return strings.HasPrefix(c.UUID, "kept-") && c.Type != formatSwap }
-		if strings.HasPrefix(c.UUID, "foreign-") || isKept(c) {
+		if strings.HasPrefix(c.UUID, "foreign-") || isKept(c) || m.kept[c.UUID] {
 			all[fmt.Sprint(serial, " at ", start, ": ", c.UUID)] = size
 		}
 		if strings.HasPrefix(c.UUID, "kept-") && isKept(inside) {
@@ -209,6 +227,7 @@ func TestNoSequenceOfLayoutsErasesForeignOrKeptDataWithoutARelease(t *testing.T)
 	var planned, waited int
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine(nvme(0), nvme(1), nvme(2))
+		var l fleet.DiskLayout
 		for range 40 {
 			switch one(t, "event", "none", "none", "plant", "replace") {
 			case "plant":
@@ -217,7 +236,15 @@ func TestNoSequenceOfLayoutsErasesForeignOrKeptDataWithoutARelease(t *testing.T)
 				at := one(t, "disk", 0, 1, 2)
 				m.disks[at] = nvme(at)
 			}
-			l, before := drawLayout(t), m.precious()
+			if one(t, "same devices", false, true) {
+				l.Filesystems = slices.Clone(l.Filesystems)
+				for at := range l.Filesystems {
+					l.Filesystems[at].Wipe = one(t, "wipe", new(true), nil)
+				}
+			} else {
+				l = drawLayout(t)
+			}
+			before := m.precious()
 			m.afterWrite = func(m *machine) {
 				after := m.precious()
 				for _, place := range slices.Sorted(maps.Keys(before)) {

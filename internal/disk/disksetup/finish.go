@@ -201,7 +201,7 @@ func format(ctx context.Context, root string, v diskplan.Volume) error {
 			return err
 		}
 	} else if takesUUID(f) {
-		f.UUID = newGUID() // which lets the next boot erase it
+		f.UUID = newGUID() // which tells the next boot that it was made to be emptied
 	}
 	if err := eraseDevice(v.Path); err != nil {
 		return err

@@ -354,13 +354,19 @@ func TestOnlyWhatWasMadeToBeEmptiedIsErasedWithoutARelease(t *testing.T) {
 				_, err := n.boot(wiped)
 				must(t, err)
 				must(t, os.Mkdir(n.root+"/data/job", 0o700))
-				n.released = nil
+				found, err := blockdev.Scanner{Only: []string{path.Base(n.disk)}}.Scan(t.Context())
+				must(t, err)
+				f := fleet.Filesystem{Device: strings.ReplaceAll(c.device, "DISK", n.disk)}
+				n.released = diskplan.EmptiedBy(f, found) // as a controller does
 			}
-			_, err := n.boot(fmt.Sprintf(text, c.disks, c.device, c.format, false))
-			must(t, err)
-			n.release(wiped) // what was kept
-			bootsEmpty()
-			bootsEmpty()
+			for range 2 {
+				_, err := n.boot(fmt.Sprintf(text, c.disks, c.device, c.format, false))
+				must(t, err)
+				n.released = nil
+				n.release(wiped) // what was kept
+				bootsEmpty()
+				bootsEmpty()
+			}
 			n.powerOff()
 			run(t, "", "mkfs.ext4", "-q", "-F", strings.ReplaceAll(c.device, "DISK", n.disk))
 			n.release(wiped) // what somebody else has made since
