@@ -30,7 +30,8 @@ and max_starting. In a pause, nodes that wait for their jobs take new ones again
 and those that are already rebooting or shutting down finish that.
 
 On a node that nothing can drain, an operation waits while users have processes.
-"operation resume --end-jobs" lets it end them, also if it is not paused.
+"operation resume --end-jobs" lets it end them, also if it is not paused. It
+ends no jobs that a scheduler or a drain command waits for.
 
 Your later order about a node wins. "power off", "power soft", "maintenance start"
 and "node delete" take the node out of each earlier operation that would start or
@@ -166,7 +167,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 	}
 	q.Timeout = o.timeout
 	start := func(options api.ChangeOptions) (api.RolloutView, error) {
-		return fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
+		v, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
 			v, err := api.StartOperation.Send(ctx, c, q, options)
 			if errors.Is(err, fleet.ErrNoRoute) {
 				err = fmt.Errorf("%w: that controller's release has no operations; upgrade all controllers", err)
@@ -177,6 +178,10 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 			}
 			return v, err
 		})
+		if q.Purpose == fleet.PurposeClusterStop && q.At.IsZero() {
+			err = withStopByPower(err)
+		}
+		return v, err
 	}
 	confirms := asks && !o.yes && !o.DryRun
 	var warnings []string
@@ -185,7 +190,11 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		if err != nil {
 			return err
 		}
-		if err := printAside(cmd, a.rolloutPlan(cmd, plan)+"\n"); err != nil {
+		show := a.rolloutPlan
+		if a.accepts.Check(plan.Harms...) == nil { // no question will show them
+			show = a.dryRunPlan
+		}
+		if err := printAside(cmd, show(cmd, plan)+"\n"); err != nil {
 			return err
 		}
 		if err := a.confirmOperation(cmd, false, plan); err != nil {
@@ -208,6 +217,19 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		}
 	}
 	return a.followOperation(cmd, v.Name, warnings)
+}
+
+// withStopByPower gives the error of a stop that has found no majority the command that needs none.
+func withStopByPower(err error) error {
+	const advice = "a stop of the cluster needs a majority of the controllers; to shut all nodes down without one, " +
+		"in no order and with their jobs: samara power soft @all --yes"
+	switch {
+	case errors.Is(err, fleet.ErrNotLeader): // its own advice is about lost controllers
+		return fmt.Errorf("%w: %s", fleet.ErrNotLeader, advice)
+	case errors.Is(err, fleet.ErrUnavailable), errors.Is(err, fleet.ErrUncertain):
+		return fmt.Errorf("%w; %s", err, advice)
+	}
+	return err
 }
 
 // confirmOperation asks whether to accept the harms of a plan, and then whether to start it.
@@ -267,7 +289,9 @@ node takes jobs until then. If all controllers are off before the stop is done,
 it pauses until you resume it.
 
 With --end-jobs and without --deadline, all jobs end at once, and the stop needs
-neither a scheduler nor a person to finish. A UPS should run that, with --yes.
+neither a scheduler nor a person to finish. It replaces a stop or a start that
+runs. A UPS should run that with --yes, and "samara power soft @all --yes" if it
+fails, since only that works without a majority of the controllers.
 
 With --at the command returns at once, and the controllers begin at that time.
 Until then, Slurm starts only the jobs that will have ended by then.`,
@@ -280,6 +304,9 @@ Until then, Slurm starts only the jobs that will have ended by then.`,
 			}
 			if schedule.endJobs && q.Deadline == 0 {
 				q.Deadline, q.EndJobs = rollout.AtOnce, true
+			}
+			if q.NoDrain {
+				a.accepts = append(a.accepts, string(fleet.HarmEndJobs))
 			}
 			return a.runOperation(cmd, q, o, true)
 		},

@@ -133,7 +133,7 @@ func (a *app) newRolloutChange(k operationKind, verb, short string, state fleet.
 		cmd.Flags().BoolVar(&change.Force, "force", false, "abort although nodes are not back from a firmware update")
 	}
 	if state == fleet.RolloutRunning {
-		harmFlags(cmd, fleet.HarmEndJobs)
+		cmd.Flags().Bool(string(fleet.HarmEndJobs), false, "end the jobs of nodes that nothing can drain")
 	}
 	ignoredYesFlag(cmd)
 	changeFlags(cmd, &o)

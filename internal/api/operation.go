@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -92,7 +93,17 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 	if err := r.refuseHarms(harms...); err != nil {
 		return RolloutView{}, err
 	}
-	plan.MayEndJobs = accepted
+	plan.MayEndJobs, harms = accepted, append(harms, cluster.HarmsWithoutDrain(plan)...)
+	if other, suffices := cluster.InTheWayOf(plan); suffices && !r.DryRun {
+		return described(cluster.View(other)), nil
+	} else if other.Name != "" {
+		if err := h.pauseFor(ctx, r, other.Name, plan); err != nil {
+			return RolloutView{}, err
+		}
+		if !suffices {
+			warnings = append(warnings, "this replaces operation "+other.Name)
+		}
+	}
 	started, err := h.Changer.Change(ctx, r, fleet.StartRollout{Rollout: plan})
 	if err != nil {
 		return RolloutView{}, err
@@ -122,6 +133,30 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 	view = described(view)
 	view.Description.Command, view.Description.Operation = q.Command(), new(q.Confirmed(plan))
 	return view, nil
+}
+
+// pauseFor pauses the operation with a name, since a plan can replace only a paused one. If the plan would be refused
+// all the same, it pauses nothing. A dry run pauses it in the state of r alone.
+func (h OperationHandler) pauseFor(ctx context.Context, r *Request, name string, plan fleet.Rollout) error {
+	pause := r.entry(fleet.SetRollout{Name: name, State: fleet.RolloutPaused})
+	paused, err := r.State.Apply(pause, r.State.Revision()+1)
+	if err != nil {
+		return err
+	}
+	if r.DryRun {
+		r.State = paused
+		return nil
+	}
+	trial := *r
+	trial.State, trial.DryRun = paused, true
+	if _, err := h.Changer.Change(ctx, &trial, fleet.StartRollout{Rollout: plan}); err != nil {
+		return err
+	}
+	if _, err := h.Store.Propose(ctx, pause); err != nil && !errors.Is(err, fleet.ErrConflict) { // it may have ended
+		return err
+	}
+	r.readNewest(ctx)
+	return nil
 }
 
 // startedOperation returns the view of the operation that was started at a revision.

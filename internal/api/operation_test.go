@@ -2,6 +2,9 @@ package api
 
 import (
 	"encoding/json"
+	"errors"
+	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -121,5 +124,55 @@ func TestALimitedTechnicianSeesOnlyTheirNodesInAResult(t *testing.T) {
 		if _, err := ReportRollout.Get(t.Context(), c, foreign); (err == nil) != seesAll || (len(rows) == 2) != seesAll {
 			t.Errorf("%s: got %v and %d reports, want to see it: %t", foreign, err, len(rows), seesAll)
 		}
+	}
+}
+
+func TestAStopThatEndsJobsReplacesARunningStopOrStart(t *testing.T) {
+	stop := OperationRequest{Purpose: fleet.PurposeClusterStop}
+	ups := stop
+	ups.Deadline, ups.EndJobs = rollout.AtOnce, true
+	for name, before := range map[string][]OperationRequest{
+		"a stop":  {stop},
+		"a start": {stop, {Purpose: fleet.PurposeClusterStart}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig := newSite(t)
+			n, _ := rig.State().Node("g4")
+			n.BMC.Address = netip.MustParseAddr("192.0.2.9")
+			propose(t, rig.memory, fleet.Put(n))
+			send := func(q OperationRequest, o ChangeOptions) RolloutView {
+				t.Helper()
+				v, err := StartOperation.Send(t.Context(), rig.local(t), q, o)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return v
+			}
+			rig.latest = map[string]fleet.Boot{"g4": {Node: "g4", LastSeen: time.Now()}}
+			var last RolloutView
+			for _, q := range before {
+				if last.Name != "" {
+					propose(t, rig.memory, fleet.SetRollout{Name: last.Name, State: fleet.RolloutPaused})
+				}
+				last = send(q, ChangeOptions{})
+			}
+			rig.latest = nil // g4 is off by now
+			_, err := StartOperation.Send(t.Context(), rig.local(t), stop, ChangeOptions{})
+			if !errors.Is(err, fleet.ErrExists) {
+				t.Errorf("a stop that waits for jobs gets %v, want a refusal", err)
+			}
+			revision := rig.State().Revision()
+			if send(ups, ChangeOptions{DryRun: true}); rig.State().Revision() != revision {
+				t.Error("a dry run has changed the state")
+			}
+			v := send(ups, ChangeOptions{})
+			replaced, _ := rig.State().Rollout(last.Name)
+			if v.State != fleet.RolloutRunning || replaced.State != fleet.RolloutAborted || !slices.Contains(v.Ran, "g4") {
+				t.Errorf("it is %s and remembers %v, and the earlier one is %s", v.State, v.Ran, replaced.State)
+			}
+			if again := send(ups, ChangeOptions{}); again.Name != v.Name {
+				t.Errorf("the same command starts %s, want it to follow %s", again.Name, v.Name)
+			}
+		})
 	}
 }

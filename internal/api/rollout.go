@@ -208,9 +208,15 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 	if rollout.KindOf(before).IsClusterWide && c.State == fleet.RolloutRunning {
 		set.Epoch = h.View.Epoch()
 	}
-	set.Force = c.Force && before.Update.IsFirmware()          // otherwise it would only raise the cluster's format
+	set.Force = c.Force && before.Update.IsFirmware() // otherwise it would only raise the cluster's format
+	var warnings []string
 	if c.State == fleet.RolloutRunning && len(r.Accepts) > 0 { // a resume needs no acceptance, since it waits without one
-		_, set.MayEndJobs = h.View.Operations(r.State).JobHarms(before, r.Accepts)
+		cluster := h.View.Operations(r.State)
+		_, set.MayEndJobs = cluster.JobHarms(before, r.Accepts)
+		var err error
+		if warnings, err = cluster.CheckEndJobs(before, r.Accepts); err != nil {
+			return RolloutView{}, err
+		}
 	}
 	done, err := h.Changer.Change(ctx, r, set)
 	if err != nil {
@@ -237,7 +243,7 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 	}
 	view := cluster.View(one)
 	if err != nil || one.State != fleet.RolloutAborted {
-		view.Warnings = append(view.Warnings, done.Warnings...)
+		view.Warnings = slices.Concat(view.Warnings, warnings, done.Warnings)
 		return described(view), err
 	}
 	abort, commands := cluster.Abort(one)

@@ -216,6 +216,7 @@ func (v *View) OperationsWith(state fleet.State, latest map[string]fleet.Boot) r
 		Now:            v.from.Now(),
 		Machines:       v.from.Inventory.Machine,
 		BMCFault:       v.from.Inventory.BMCFault,
+		MayRun:         v.mayRun,
 		Precedence:     v.PrecedenceOf,
 		Epoch:          v.Epoch(),
 		SchedulerWaits: read(v.from.SchedulerWaits),
@@ -226,6 +227,14 @@ func (v *View) OperationsWith(state fleet.State, latest map[string]fleet.Boot) r
 
 // Epoch returns the present epoch of the controllers: see fleet.Rollout.
 func (v *View) Epoch() string { return read(v.from.Epoch) }
+
+// mayRun implements rollout.Cluster.MayRun. Only refused reports give a warning about the phase of the power. The
+// events cover the time until the first of those.
+func (v *View) mayRun(node string) bool {
+	return v.problems.RanLast(node) || slices.ContainsFunc(v.from.Journal.WarningsOf(node), func(w fleet.Warning) bool {
+		return w.Phase == fleet.PhasePower
+	})
+}
 
 // Assess returns which nodes are broken, and whether repairs must stop.
 func (v *View) Assess(state fleet.State) rollout.Assessment {

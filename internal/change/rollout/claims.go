@@ -228,7 +228,7 @@ func (c Cluster) warnOfPowerOffs(nodes []string) (warnings []string) {
 		if !one.State.Ended() && stops(one) {
 			own := setOf(slices.Concat(one.Waves...))
 			warnings = append(warnings, warnOf(nodes, func(node string) bool { return own[node] && one.Concerns(node) },
-				"operation "+one.Name+" is still to switch them off, unless you run samara operation skip NODES")...)
+				"operation "+one.Name+" is still to switch them off, unless you run "+SkipCommand(one))...)
 		}
 	}
 	return warnings

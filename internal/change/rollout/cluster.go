@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -143,6 +144,9 @@ func (c Cluster) toStartAgain(nodes []string) []string {
 			stopped[node] = unfinished || !c.Latest[node].After(last.WavesBegun[0])
 		}
 	}
+	if last.Wave() == 0 && last.State == fleet.RolloutRunning { // it may have taken nodes over from an earlier stop
+		maps.Copy(stopped, setOf(last.Ran))
+	}
 	for one := range c.State.Operations() {
 		if !one.State.Ended() && slices.Contains(one.Stages, fleet.StageStart) {
 			for _, node := range slices.Concat(one.Waves...) {
@@ -159,6 +163,22 @@ func (c Cluster) toStartAgain(nodes []string) []string {
 		}
 		return isOff && !stopped[node]
 	})
+}
+
+// InTheWayOf returns the running stop or start of the cluster, if a plan is a stop that ends jobs now and so cannot
+// wait for it. Otherwise the result has no name. One that suffices does all that the plan would do, and no later.
+func (c Cluster) InTheWayOf(plan fleet.Rollout) (other fleet.Rollout, suffices bool) {
+	if !KindOf(plan).stopsCluster || !endsJobsAtOnce(plan) || !plan.At.IsZero() {
+		return other, false
+	}
+	for one := range c.State.Operations() {
+		if one.State == fleet.RolloutRunning && KindOf(one).IsClusterWide {
+			own := setOf(filter(slices.Concat(one.Waves...), func(node string) bool { return !one.LeftOut[node].Keeps }))
+			hasAll := !slices.ContainsFunc(slices.Concat(plan.Waves...), func(node string) bool { return !own[node] })
+			return one, hasAll && endsJobsAtOnce(one) && one.Timeout <= plan.Timeout && one.Epoch == plan.Epoch
+		}
+	}
+	return other, false
 }
 
 // runningStop returns the name of the stop of the cluster that runs, or "". All other operations wait for it: a node

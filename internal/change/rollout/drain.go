@@ -118,7 +118,7 @@ func (t *turn) silentDrained(n subject) outcome {
 		t.isUnsure = true
 	} else {
 		t.troubles.add(n.Name, "no report from {nodes} shows that the jobs there have ended; to end them: "+
-			"samara power off NODES; to go on without those nodes: samara operation skip NODES", "")
+			"samara power off NODES; to go on without those nodes: "+SkipCommand(t.one), "")
 	}
 	return outcome{}
 }

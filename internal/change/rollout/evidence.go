@@ -30,9 +30,14 @@ func hasUsers(b fleet.Boot) bool { return b.UserProcesses != nil && *b.UserProce
 func (c Cluster) mayHaveUsers(n fleet.Node) bool {
 	b := c.Latest[n.Name]
 	if b.Node == "" {
-		return nodestate.LacksReadyPort(n) // nothing shows whether it runs
+		return nodestate.LacksReadyPort(n) || c.runsUnheard(n.Name) // nothing shows what runs there
 	}
 	return nodestate.MayHaveJobs(b) && (b.UserProcesses == nil || *b.UserProcesses)
+}
+
+// runsUnheard reports whether a machine may run a boot that is unknown, as after its node was deleted and added again.
+func (c Cluster) runsUnheard(node string) bool {
+	return c.Latest[node].Node == "" && c.MayRun != nil && c.MayRun(node)
 }
 
 // isDead reports whether controllers have known a boot, and show it as dead or off.
@@ -65,6 +70,7 @@ func (c Cluster) JobHarms(one fleet.Rollout, accepts harm.Acceptance) (harms []f
 		}
 		switch {
 		case !lacks || !c.mayHaveUsers(n) || c.isDead(c.Latest[n.Name]):
+		case one.Purpose == fleet.PurposeMaintenanceEnd && !c.isDrainedForMaintenance(n.Name): // nothing reboots it
 		case one.Deadline > 0: // whoever gives a deadline asks it to wait
 		case !hasUsers(c.Latest[n.Name]):
 			unknown = append(unknown, n.Name)
@@ -84,6 +90,53 @@ func (c Cluster) JobHarms(one fleet.Rollout, accepts harm.Acceptance) (harms []f
 		accepted = h.Objects
 	}
 	return []fleet.Harm{h}, accepted
+}
+
+// HarmsWithoutDrain returns the harm of a plan that shuts nodes down without a drain. Whoever asks for that accepts it.
+func (c Cluster) HarmsWithoutDrain(plan fleet.Rollout) []fleet.Harm {
+	if !stops(plan) || waitsForJobs(plan) {
+		return nil
+	}
+	var nodes []string
+	for n := range nodestate.Resolve(c.State, slices.Concat(plan.Waves...)) {
+		b := c.Latest[n.Name]
+		mayWork := c.mayHaveUsers(n) || !c.lacksDrain(n) && nodestate.MayHaveJobs(b)
+		if mayWork && !c.isDead(b) || !plan.At.IsZero() {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+	return []fleet.Harm{harm.New(fleet.HarmEndJobs, nodes,
+		"this ends any jobs on %s, since it was asked not to drain", fleet.FoldNames(nodes))}
+}
+
+// CheckEndJobs returns a warning about the nodes whose jobs a resume does not end although it accepts that, because
+// they have a drain. That is an error if the resume would do nothing at all.
+func (c Cluster) CheckEndJobs(one fleet.Rollout, accepts harm.Acceptance) (warnings []string, err error) {
+	if !accepts.HasKind(fleet.HarmEndJobs) || !waitsForJobs(one) || one.State.Ended() || endsJobsAtOnce(one) {
+		return nil, nil
+	}
+	var drained []string
+	hasEffect := one.State == fleet.RolloutPaused
+	for n := range nodestate.Resolve(c.State, filter(slices.Concat(one.Waves...), one.Concerns)) {
+		stage, b := one.Progress[n.Name].Stage, c.Latest[n.Name]
+		mayNotHaveJoined := c.State.SchedulerOf(n) == fleet.SchedulerKubernetes && hasUsers(b)
+		hasEffect = hasEffect || c.lacksDrain(n) || mayNotHaveJoined
+		if !c.lacksDrain(n) && (stage == stageImplicit || ruleOf(stage).untouched || b.Draining) {
+			drained = append(drained, n.Name)
+		}
+	}
+	way := "end those jobs yourself, or go on without the nodes: " + SkipCommand(one)
+	if KindOf(one).stopsCluster {
+		way = "to end all jobs at once: samara cluster stop --yes --end-jobs"
+	}
+	warnings = lineAbout(drained, "a resume ends no jobs that a scheduler or a drain command waits for; "+way)
+	if len(warnings) > 0 && !hasEffect {
+		return nil, fmt.Errorf("%w resume of %s: %s", fleet.ErrInvalid, one.Name, warnings[0])
+	}
+	return warnings, nil
 }
 
 // drainedByEvidence is drained for a node without a drain.
@@ -122,7 +175,8 @@ func (t *turn) drainedByEvidence(n subject) outcome {
 func (t *turn) needsNoEvidence(n subject) bool {
 	b := n.boot
 	wasAsked := n.stage != fleet.StageDrain && n.tries > 0 || b.Restarting || b.PoweredOffBy != ""
-	return wasAsked || isUnasked(t.one) || !t.mayHaveUsers(n.Node) || t.wasDead(n) || t.hasStopped(n)
+	isReplaced := isUnasked(t.one) && !t.runsUnheard(n.Name)
+	return wasAsked || isReplaced || !t.mayHaveUsers(n.Node) || t.wasDead(n) || t.hasStopped(n)
 }
 
 // noEvidence returns the trouble of nodes for which no report can end the wait.
@@ -132,8 +186,8 @@ func noEvidence(one fleet.Rollout) string {
 
 // waysOn returns what a person can do about nodes for whose users an operation waits.
 func waysOn(one fleet.Rollout) string {
-	return fmt.Sprintf("to end their jobs: samara operation resume %s --end-jobs; "+
-		"to go on without them: samara operation skip NODES", one.Name)
+	return fmt.Sprintf("to end their jobs: samara operation resume %s --end-jobs; to go on without them: %s",
+		one.Name, SkipCommand(one))
 }
 
 // whyUsed returns why an operation waits for a node without a drain, or "".

@@ -195,3 +195,84 @@ func TestAWorkerThatHasNotJoinedWaitsForItsUsers(t *testing.T) {
 	l.pass(time.Minute)
 	l.expect("after they have left", "cycle c1")
 }
+
+func TestAMachineWhoseReportsAreRefusedMayHaveUsers(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{})
+	for _, node := range []string{"c1", "c2", "c3"} {
+		delete(l.Latest, node)
+	}
+	l.MayRun = func(node string) bool { return node != "c2" }
+	plan, _, err := l.PlanOperation(cycle(), func(string) ([]string, error) { return []string{"s1", "c1", "c2"}, nil })
+	must(t, err)
+	if harms, _ := l.JobHarms(plan, nil); len(harms) != 1 || !slices.Equal(harms[0].Objects, []string{"c1"}) {
+		t.Errorf("got the harms %v, want one to c1", harms)
+	}
+	l.start("op", cycle(), "c1")
+	l.Broken["c3"] = "failing"
+	l.repair("repair", "c3")
+	l.expect("while they run")
+	l.answers = map[string]power.Result{"status c1": {State: power.StateOff}}
+	l.pass(2 * time.Minute)
+	l.expect("once c1 is known to be off", "cycle c1")
+}
+
+func TestAStopWithoutADrainListsItsHarm(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{Drain: "wait"}, fleet.Settings{}, fleet.Limits{})
+	withUsers(l.Latest, new(true), "c1")
+	withUsers(l.Latest, nil, "c2")
+	l.kill("s2", "s3")
+	for noDrain, want := range map[bool]string{true: "c1 c2 s1", false: ""} {
+		plan, _, err := l.PlanOperation(OperationRequest{Purpose: fleet.PurposeClusterStop, NoDrain: noDrain}, nil)
+		must(t, err)
+		var harmed []string
+		for _, h := range l.HarmsWithoutDrain(plan) {
+			harmed = append(harmed, h.Objects...)
+		}
+		if strings.Join(harmed, " ") != want {
+			t.Errorf("with no_drain=%t it harms %v, want %q", noDrain, harmed, want)
+		}
+	}
+}
+
+func TestAResumeSaysWhichJobsItDoesNotEnd(t *testing.T) {
+	for name, c := range map[string]struct {
+		nodes                   string
+		paused, warns, isFutile bool
+	}{
+		"no drain":         {nodes: "c1"},
+		"only drains":      {nodes: "s1", isFutile: true},
+		"both":             {nodes: "s1 c1", warns: true},
+		"the end of pause": {nodes: "s1", paused: true, warns: true},
+	} {
+		l := newStageLab(t, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Settings{}, fleet.Limits{})
+		l.Scheduled.Nodes["s1"] = scheduler.Node{Drained: true, Busy: true}
+		withUsers(l.Latest, new(true), "c1")
+		l.start("op", cycle(), strings.Fields(c.nodes)...)
+		if c.paused {
+			l.apply(fleet.SetRollout{Name: "op", State: fleet.RolloutPaused})
+		}
+		one, _ := l.State.Rollout("op")
+		warnings, err := l.CheckEndJobs(one, harm.Acceptance{"end-jobs"})
+		if len(warnings) > 0 != c.warns || err != nil != c.isFutile {
+			t.Errorf("%s: got the warnings %q and the error %v", name, warnings, err)
+		}
+	}
+}
+
+func TestTheWaysOutOfAMaintenanceThatWaitsForUsers(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{})
+	l.start("op", OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "fan"}, "c2")
+	withUsers(l.Latest, new(true), "c1", "c2")
+	l.start("waits", OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "fan"}, "c1")
+	if said := fmt.Sprint(l.view("waits").Waits); !strings.Contains(said, "operation skip NODES --operation waits") {
+		t.Errorf("it suggests no skip that works: %s", said)
+	}
+	_, err := l.PlanSkip([]string{"c1"}, "waits", "ann")
+	must(t, err)
+	end := OperationRequest{Purpose: fleet.PurposeMaintenanceEnd}
+	plan, _, err := l.PlanOperation(end, func(string) ([]string, error) { return []string{"c1", "c2"}, nil })
+	must(t, err)
+	if harms, _ := l.JobHarms(plan, nil); len(harms) != 1 || !slices.Equal(harms[0].Objects, []string{"c2"}) {
+		t.Errorf("its end has the harms %v, want one to the node that reboots", harms)
+	}
+}

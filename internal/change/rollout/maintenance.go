@@ -75,10 +75,7 @@ func maintenanceEndKind() Kind {
 			return nil
 		},
 		warn: func(c Cluster, nodes []string) []string {
-			isUndrained := func(node string) bool {
-				m, _ := c.State.Maintenance(node)
-				return m.Stage != ""
-			}
+			isUndrained := func(node string) bool { return !c.isDrainedForMaintenance(node) }
 			needsPerson := func(node string) bool {
 				n, _ := c.State.Node(node)
 				return hwfault.IsEnforced(c.State, n) && hwfault.NeedsPerson(c.State.FaultsOf(n))
@@ -107,6 +104,11 @@ func maintenanceEndKind() Kind {
 		afterSkip:  "they stay in maintenance",
 		whySkipped: maintenanceChanged,
 	}
+}
+
+func (c Cluster) isDrainedForMaintenance(node string) bool {
+	m, inMaintenance := c.State.Maintenance(node)
+	return inMaintenance && m.Stage == ""
 }
 
 // skipsReboot reports whether an operation ends a maintenance or a stop without any boot. It does not wait for the

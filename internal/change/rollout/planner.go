@@ -85,6 +85,9 @@ type Cluster struct {
 	// BMCFault is inventory.Store.BMCFault. It may be nil.
 	BMCFault func(fleet.Node) string
 
+	// MayRun reports whether anything shows that a node without a known boot runs. It may be nil.
+	MayRun func(node string) bool
+
 	// Precedence is observe.Journal.PrecedenceOf. It may be nil.
 	Precedence func(node string, logged time.Time) observe.Precedence
 

@@ -73,3 +73,8 @@ func skippedByPerson(one fleet.Rollout) []string {
 	nodes := slices.SortedFunc(maps.Keys(one.LeftOut), hostlist.Compare)
 	return slices.DeleteFunc(nodes, func(node string) bool { return !one.LeftOut[node].Keeps })
 }
+
+// SkipCommand returns the command that takes nodes out of an operation. A maintenance or an outage must be named.
+func SkipCommand(one fleet.Rollout) string {
+	return "samara operation skip NODES" + reasonIf(KindOf(one).alwaysDrains || !one.At.IsZero(), " --operation "+one.Name)
+}

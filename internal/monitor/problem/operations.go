@@ -59,7 +59,7 @@ func rolloutBlocked(f Facts) (all []finding) {
 func operationBlocked(f Facts) (all []finding) {
 	for _, one := range f.Rollouts {
 		if one.Stalled != "" {
-			const until = "that is fixed; to go on without some nodes: samara operation skip NODES"
+			until := "that is fixed; to go on without some nodes: " + rollout.SkipCommand(one.Rollout)
 			found := blocked(one, one.Stalled, until)
 			found.remedies = append(found.remedies, forOthers(one.StalledNodes, skip(one.Rollout))...)
 			all = append(all, found)
