@@ -75,7 +75,7 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 	if err := r.permitOperation(fleet.Rollout{Purpose: q.Purpose}); err != nil { // selectNodes checks its nodes
 		return RolloutView{}, err
 	}
-	r.readNewest(ctx)
+	isNewest := r.readNewest(ctx)
 	defer patience.Step(ctx, "plan the operation")()
 	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its plan would now be another one
 		return described(h.startedOperation(r.State, q.Purpose, outcome.Revision)), outcome.Err()
@@ -94,7 +94,7 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 		return RolloutView{}, err
 	}
 	plan.MayEndJobs, harms = accepted, append(harms, cluster.HarmsWithoutDrain(plan)...)
-	if other, suffices := cluster.InTheWayOf(plan); suffices && !r.DryRun {
+	if other, suffices := cluster.InTheWayOf(plan); suffices && isNewest && !r.DryRun {
 		return described(cluster.View(other)), nil
 	} else if other.Name != "" {
 		if err := h.pauseFor(ctx, r, other.Name, plan); err != nil {
