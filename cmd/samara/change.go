@@ -85,7 +85,7 @@ func (a *app) preview(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) (a
 	})
 }
 
-// confirmPlan shows what follows from a change, and asks whether to make it. The answer accepts the harms that it shows.
+// confirmPlan shows what follows from a change, and asks whether to make it. The answer accepts its harms.
 func (a *app) confirmPlan(cmd *cobra.Command, plan api.Change, what string) error {
 	if a.isTerminal(cmd.InOrStdin()) {
 		if err := printAside(cmd, formatBoots(plan.Boots)); err != nil {

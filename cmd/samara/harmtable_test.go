@@ -57,8 +57,9 @@ var changes = []changeRow{
 
 	// Machines and their disks. The agent of a new machine erases nothing that nobody has released.
 	{commands: "node discover", routes: "POST /v1/nodes/discover"},
-	{commands: "replacement request, replacement confirm, replacement cancel", routes: "POST /v1/nodes/{node}/replacement, " +
-		"POST /v1/nodes/{node}/replacement/confirm, DELETE /v1/nodes/{node}/replacement"},
+	{commands: "replacement request, replacement confirm, replacement cancel",
+		routes: "POST /v1/nodes/{node}/replacement, POST /v1/nodes/{node}/replacement/confirm, " +
+			"DELETE /v1/nodes/{node}/replacement"},
 	{commands: "disks enable", routes: "POST /v1/cluster/disks", harms: kinds{erases}},
 	{commands: "disks disable", routes: "POST /v1/cluster/disks"},
 	{commands: "disks release", routes: "POST /v1/disks/release", purpose: erases},
@@ -92,7 +93,8 @@ var changes = []changeRow{
 	{commands: "init, restore, serve, controller recover, backup"},
 	{commands: "controller token, controller join, controller transfer, controller remove",
 		routes: "POST /v1/controllers/tokens, POST /v1/controllers/transfer, DELETE /v1/controllers/{controller}"},
-	{commands: "cluster rotate-keys, cluster rotate-host-keys", routes: "POST /v1/cluster/keys, POST /v1/cluster/host-keys"},
+	{commands: "cluster rotate-keys, cluster rotate-host-keys",
+		routes: "POST /v1/cluster/keys, POST /v1/cluster/host-keys"},
 	{commands: "user add, user set, user delete",
 		routes: "POST /v1/users, POST /v1/users/{user}/nodes, DELETE /v1/users/{user}"},
 	{commands: "sso set, sso delete, sso map, sso unmap, sso revoke", routes: "POST /v1/sso, DELETE /v1/sso, " +

@@ -107,9 +107,11 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		}
 	case "samara apply":
 		headings = []heading{{"Files", "file prune overwrite"}}
-	case "samara import warewulf", "samara import xcat":
-		headings = []heading{{"What to import", "release no-images remove-secrets overwrite compare"}}
 	default:
+		if cmd.Flags().Lookup("no-images") != nil { // the import of a whole site
+			headings = []heading{{"What to import", "release no-images remove-secrets overwrite compare"}}
+			break
+		}
 		if cmd.Flags().Lookup("kernel-arg") == nil {
 			return nil
 		}

@@ -64,8 +64,8 @@ edit it with .ww added to its path. It keeps its mode and owner.`,
 	return cmd
 }
 
-// overlayText returns the text with which an edit of the file at a path begins, and the digest of the file that the edit
-// replaces. That is zero if there is none.
+// overlayText returns the text with which an edit of the file at a path begins, and the digest of the file that the
+// edit replaces. That is zero if there is none.
 func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, replaced fleet.Digest, err error) {
 	err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		o, err := findOverlay(ctx, c, overlay)

@@ -263,8 +263,8 @@ func (s Selection) Excludes() bool {
 }
 
 // Warnings returns one for each item that is to leave nodes out by a name, or a value of a setting, that no node of c
-// has. A typing error there selects the nodes that were to be spared, so a change must refuse such a selection. Observed
-// values come and go, and get no warning. Neither does a name that s itself adds, such as that of a gap in a range.
+// has. A typing error there selects the nodes that were to be spared, so a change must refuse such a selection.
+// Observed values come and go, and get no warning. Neither does a name that s itself adds, as for a gap in a range.
 func (s Selection) Warnings(c Cluster) (warnings []string) {
 	if !s.Excludes() {
 		return nil

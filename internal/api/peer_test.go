@@ -228,7 +228,8 @@ func TestBackup(t *testing.T) {
 	rig := newRig(t)
 	c := admin(t, rig)
 	var got strings.Builder
-	if err := c.Backup(t.Context(), &got, BackupOptions{Images: AllImages}); err != nil || got.String() != "backup, blobs true" {
+	all := BackupOptions{Images: AllImages}
+	if err := c.Backup(t.Context(), &got, all); err != nil || got.String() != "backup, blobs true" {
 		t.Errorf("Backup: %q, %v", got.String(), err)
 	}
 	rig.backup = func(w io.Writer) error { return fmt.Errorf("%w: no disk", fleet.ErrUnavailable) }
@@ -248,7 +249,8 @@ func TestBackup(t *testing.T) {
 	}
 	rig.backup = nil
 	full := errors.New("no space left")
-	if err := c.Backup(t.Context(), failing{full}, BackupOptions{}); !errors.Is(err, full) || errors.Is(err, fleet.ErrNoAnswer) {
+	if err := c.Backup(t.Context(), failing{full}, BackupOptions{}); !errors.Is(err, full) ||
+		errors.Is(err, fleet.ErrNoAnswer) {
 		t.Errorf("Backup to a full disk: %v, want that it is full", err)
 	}
 }

@@ -113,7 +113,8 @@ func TestNoBackupReplacesABetterOne(t *testing.T) {
 	second, lacking := withRoot(t, first, blobs, "second"), withVersion(t, first, "absent")
 	otherDir, otherState, otherBlobs := initialised(t)
 	cluster, _ := first.Cluster()
-	reset := fleet.Entry{Command: fleet.ReplaceControllers{Controllers: cluster.Controllers}, At: time.Now().Add(-time.Hour)}
+	reset := fleet.Entry{Command: fleet.ReplaceControllers{Controllers: cluster.Controllers}}
+	reset.At = time.Now().Add(-time.Hour)
 	restored, err := first.Apply(reset, first.Revision()+1)
 	must(t, err)
 	type night struct {

@@ -419,8 +419,9 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 		p.Steps = append(p.Steps, fmt.Sprintf("restore %d blobs of images and overlays", p.Blobs))
 	}
 	if len(p.MissingBlobs) > 0 {
-		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+" must be imported again before a node can boot from it"+
-			"; to forget a version that no node needs: samara image delete IMAGE:VERSION")
+		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+
+			" must be imported again before a node can boot from it; "+
+			"to forget a version that no node needs: samara image delete IMAGE:VERSION")
 	}
 	for n := range b.state.Networks() {
 		if n.DHCP != fleet.DHCPOff && n.IsIPv6() != o.Address.Is6() {

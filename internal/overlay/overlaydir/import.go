@@ -206,7 +206,8 @@ func (i *importer) mode(e entry, old fleet.OverlayFile, known bool) fleet.Permis
 	}
 	hasSecret := overlay.SecretUseOf(e.OverlayFile, e.Content).Any()
 	if known && old.Mode != 0 {
-		if (mode^old.Mode)&readOrExec&^i.umask != 0 && !(hasSecret && old.Mode&othersRead == 0) {
+		isPrivate := hasSecret && old.Mode&othersRead == 0
+		if (mode^old.Mode)&readOrExec&^i.umask != 0 && !isPrivate {
 			i.notes.add(noteKept, fmt.Sprintf("%s (%s, not %s)", e.Path, old.Mode, e.Mode))
 		}
 		return old.Mode

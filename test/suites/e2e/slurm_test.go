@@ -23,7 +23,10 @@ import (
 // slurmRelease is Debian 13, whose systemd has soft reboots, without the modules and Slurm's plugins that take long to pack.
 var slurmRelease = lab.Release{Suite: "trixie", Args: []string{
 	"--include=slurmd,slurmctld,slurm-client,munge",
-	`--customize-hook=cd "$1"; rm etc/munge/munge.key etc/systemd/system/*.wants/slurmctld.service; rm -rf usr/lib/*/libLLVM* usr/lib/*/libamd_comgr* usr/lib/*/libz3* usr/lib/modules/*/kernel/drivers/net/ethernet usr/lib/modules/*/kernel/drivers/scsi; chroot . depmod $(ls usr/lib/modules)`,
+	`--customize-hook=cd "$1"; rm etc/munge/munge.key etc/systemd/system/*.wants/slurmctld.service; ` +
+		`rm -rf usr/lib/*/libLLVM* usr/lib/*/libamd_comgr* usr/lib/*/libz3* ` +
+		`usr/lib/modules/*/kernel/drivers/net/ethernet usr/lib/modules/*/kernel/drivers/scsi; ` +
+		`chroot . depmod $(ls usr/lib/modules)`,
 }}
 
 // notResponding is what Slurm appends to the reason of a node whose reboot takes longer than SlurmdTimeout.

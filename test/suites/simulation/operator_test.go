@@ -139,7 +139,8 @@ func (w *world) startRollout(q rollout.RolloutRequest, machines []*machine) {
 }
 
 // accepting returns the start of a plan, with --end-jobs, or with a yes to the question about its harm. It also starts
-// some plans that controllers would refuse, since users may come a moment later, or an earlier release has started them.
+// some plans that controllers would refuse, since users may come a moment later, or an earlier release has started
+// them.
 func (w *world) accepting(p *process, plan fleet.Rollout) fleet.Command {
 	var accepts harm.Acceptance
 	switch harms, _ := p.cluster().JobHarms(plan, nil); {
